@@ -24,6 +24,7 @@ import { findApiServer } from '../api-server/api-server.ts';
 import type { HostNode } from '../host/fs/root.ts';
 import { type EndpointRequest, type Reply, type Route, type Routes, route } from '../../core/api/server/route.ts';
 import { findFilesWithAddresses } from '../inspect/addresses.ts';
+import { findRunningKubeadm } from '../inspect/running-kubeadm.ts';
 import { inspectSharedKeys } from '../inspect/shared-keys.ts';
 import { readManifests } from '../runtime/manifest-directory.ts';
 import type { IncomingRequest } from '../../core/api/server/request.ts';
@@ -243,23 +244,33 @@ function unknownRequestFailure(description: string): Failure {
 
 /**
  * Switches an operation to rolling back, or forward again, once the running step has ended.
- * @throws {Failure} `operation-closed`; `already-served`; `being-rolled-back`.
+ * @throws {Failure} `operation-closed`; `already-served`; `kubeadm-running`; `being-rolled-back`.
  */
 async function switchRollbackOrForward(
-  { node, store, runner }: NodeOperationService,
+  { node, root, store, runner }: NodeOperationService,
   id: string,
   { way: direction, by: requestedBy, force }: SetRunDirectionRequest,
 ): Promise<void> {
   await runner.queue.run(async () => {
     const { plan, closed, journal } = await store.read(id);
     if (closed) throw alreadyClosedRefusal(id, node);
-    const { served } = operationStateOf(plan, new Map([[node, journal]]));
+    const { served, touched } = operationStateOf(plan, new Map([[node, journal]]));
     if (direction === 'back' && served && force !== true) {
       throw refusalFailure({
         reason: 'already-served',
         what: `cannot roll back operation ${id}: it has continued on this node in the meantime, and clients may already have used the new data`,
         node,
         next: advise`$ kubectl etcd operation show ${id}`,
+      });
+    }
+    // The plugin checks this before it asks, but a node that rolls back by itself has no safety review.
+    const kubeadm = direction === 'back' && touched && force !== true ? await findRunningKubeadm(root) : undefined;
+    if (kubeadm !== undefined) {
+      throw refusalFailure({
+        reason: 'kubeadm-running',
+        what: `cannot roll back operation ${id} while kubeadm ${kubeadm.command} is running`,
+        node,
+        next: 'try again when kubeadm has finished',
       });
     }
     const hasBegunUndo = journal.some(({ event }) => ['undoing', 'undone', 'undo-failed'].includes(event));

@@ -3,7 +3,7 @@
  * the work.
  */
 import { Argument, type Command, type Option } from 'commander';
-import { exitCode, type ExitCode, Failure } from '../../core/base/errors/failure.ts';
+import { exitCode, type ExitCode, Failure, wrongUsage } from '../../core/base/errors/failure.ts';
 import type { CommandContext, CommandInput } from '../connect/context.ts';
 import { assertNoOtherRoute, hasEndpointFlag } from '../connect/endpoints/selection.ts';
 import type { PodUse } from '../deliver/pods/before-install.ts';
@@ -15,7 +15,7 @@ import {
   connectionFlags,
   endpointFlags,
   flagDetailsOf,
-  rollbackOnFailureFlag,
+  rollbackFlags,
   sshNodesFlag,
   clusterAccessFlags,
   type FlagSpec,
@@ -49,7 +49,7 @@ interface CommandSpec<Flags, Arguments> extends CommandHelp {
    * Set if the command works with --endpoints, where there is no node. Lists the flags that need the node even so.
    */
   readonly withoutNode?: true | { readonly except: readonly string[] };
-  /** A command that can exit with `resumable` runs an operation, and so gets --rollback-on-failure. */
+  /** A command that can exit with `resumable` runs an operation, and so gets `rollbackFlags`. */
   readonly exits: ExitCodeDescriptions;
   /** Set if the command runs an operation only with this flag. */
   readonly operatesWith?: keyof FlagValues<Flags> & string;
@@ -145,7 +145,7 @@ export function defineCommand<const Flags, const Arguments>(
       }
       for (const [term, spec] of Object.entries<FlagSpec>(definition.flags ?? {})) addFlag(command, term, spec);
       if (exits.resumable !== undefined && definition.isRollback !== true) {
-        for (const [term, spec] of Object.entries(rollbackOnFailureFlag)) addFlag(command, term, spec);
+        for (const [term, spec] of Object.entries(rollbackFlags)) addFlag(command, term, spec);
       }
       // Add the standard --ssh flag, unless the command defines its own. A few commands use --ssh to name a machine to
       // add or remove.
@@ -190,12 +190,16 @@ export function defineCommand<const Flags, const Arguments>(
 
 /** Runs a command that may run an operation. With `-o json` or `yaml`, it prints a result even if it fails. */
 async function withOperationFlags(
-  flags: FlagValues<typeof rollbackOnFailureFlag> & Pick<RepairFlags, 'yes' | 'output' | 'dryRun'>,
+  flags: Partial<FlagValues<typeof rollbackFlags>> & Pick<RepairFlags, 'yes' | 'output' | 'dryRun'>,
   context: CommandContext,
   run: (context: CommandContext) => Promise<ExitCode>,
 ): Promise<ExitCode> {
-  const { output, yes, dryRun, rollbackOnFailure } = flags;
-  const withoutFlag = yes === true ? undefined : 'ask';
+  const { output, yes, dryRun, rollbackOnFailure, rollback } = flags;
+  if (rollbackOnFailure === true && rollback === false) {
+    throw wrongUsage('--rollback-on-failure and --no-rollback contradict each other', 'omit one of them');
+  }
+  const byDefault = yes === true ? 'unattended' : 'ask';
+  const withoutFlag = rollback === false ? 'stay' : byDefault;
   try {
     return await run({ ...context, onFailure: rollbackOnFailure === true ? 'roll-back' : withoutFlag });
   } catch (error) {

@@ -196,6 +196,11 @@ export const lostDiskFlag = {
   '--lost-disk <nodes>': multiValueFlag("With --yes: etcd's disk on these nodes is lost, and not just unmounted"),
 } as const;
 
+/** For commands that go on with one member's data, and set the others' aside. */
+export const allowDataLossFlag = {
+  '--allow-data-loss': 'With --yes: go on although another node has writes that the kept data lacks',
+} as const;
+
 /** For commands that may restore a snapshot. */
 export const trustPeerUrlFlag = {
   '--trust-peer-url <nodes>': multiValueFlag(
@@ -208,9 +213,10 @@ export const overwriteFlag = {
   '--overwrite': { text: 'Overwrite an existing file', aliases: ['--force'], field: 'force' },
 } as const;
 
-/** Every command that runs an operation gets this flag from `defineCommand`. */
-export const rollbackOnFailureFlag = {
-  '--rollback-on-failure': 'If the operation fails or is interrupted half-way, roll it back if that is possible',
+/** Every command that runs an operation gets these flags from `defineCommand`. */
+export const rollbackFlags = {
+  '--rollback-on-failure': 'Roll back whenever that is possible: also after SIGTERM, or if the cluster was down before',
+  '--no-rollback': 'After a failure or SIGTERM, leave the operation open, and what it has stopped down',
 } as const;
 
 export const dryRunFlag = { '--dry-run': 'Show the plan and exit' } as const;

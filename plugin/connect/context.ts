@@ -28,8 +28,11 @@ export interface CommandContext {
   readonly signal: AbortSignal;
   /** Resources that must outlast a single connection, such as temporary agents. Released before the program exits. */
   readonly resources?: AsyncDisposableStack;
-  /** What to do if an operation stops half-way and can be rolled back. Default: leave it open. */
-  readonly onFailure?: 'roll-back' | 'ask' | 'ask-if-interrupted' | undefined;
+  /**
+   * What to do if an operation stops half-way and can be rolled back. `unattended` rolls back if that ends an outage of
+   * the operation's own making. `stay` forbids even a rollback that the repair asks for. Default: leave it open.
+   */
+  readonly onFailure?: 'roll-back' | 'unattended' | 'stay' | 'ask' | 'ask-if-interrupted' | undefined;
   /** Runs another of our commands, which the user has accepted as a step of this one. @throws its Failure. */
   readonly runCommand?: (args: readonly string[], terminal: Terminal) => Promise<void>;
   /** Runs a command's action and records its exit code. */

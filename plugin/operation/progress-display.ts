@@ -1,4 +1,4 @@
-import { advise, Failure } from '../../core/base/errors/failure.ts';
+import { advise } from '../../core/base/errors/failure.ts';
 import type { OperationProgressEvent, RunDirection } from '../../core/cluster/operation/coordinator-messages.ts';
 import type { Phase, Plan } from '../../core/cluster/operation/plan.ts';
 import type { Terminal } from '../report/terminal.ts';
@@ -29,11 +29,16 @@ export class OperationProgressDisplay implements Disposable {
   /**
    * @param signal aborted on Ctrl-C. Running steps still finish, and the user is told so immediately.
    * @param mayContinue true if the coordinator may refuse to stop after a Ctrl-C.
+   * @param letsFinish whether the signal that has arrived is no request to stop.
    */
   constructor(
     terminal: Terminal,
     plan: Plan,
-    { signal, mayContinue }: { readonly signal: AbortSignal; readonly mayContinue: boolean },
+    {
+      signal,
+      mayContinue,
+      letsFinish,
+    }: { readonly signal: AbortSignal; readonly mayContinue: boolean; readonly letsFinish?: () => boolean },
   ) {
     this.#plan = plan;
     this.#terminal = terminal;
@@ -42,8 +47,8 @@ export class OperationProgressDisplay implements Disposable {
     this.#timer.unref();
     this.#signal = signal;
     this.#onInterrupt = () => {
-      // Print nothing if the terminal was closed. The command's final message says whether the operation continues.
-      if (isHungUp(signal)) return;
+      // The command's final message says whether the operation continues.
+      if (letsFinish?.() === true) return;
       // Warn about a second Ctrl-C: the nodes don't know about the interrupt yet, and never will if this process exits
       // now.
       const requestText = mayContinue
@@ -147,9 +152,4 @@ function formatProgress(doneBytes: number | undefined, totalBytes: number | unde
   if (doneBytes === undefined) return '';
   if (totalBytes === undefined || totalBytes === 0) return formatSize(doneBytes);
   return `${formatPercent(doneBytes, totalBytes)} of ${formatSize(totalBytes)}`;
-}
-
-/** Whether the terminal went away, for example with an SSH session. Unlike Ctrl-C, that is not a request to stop. */
-export function isHungUp({ reason }: AbortSignal): boolean {
-  return reason instanceof Failure && reason.cause === 'SIGHUP';
 }

@@ -22,6 +22,7 @@ import type { ExecuteOperationOptions } from './coordination/execute-operation.t
 import { assertOwnApiServerReturns } from './coordination/only-api-server.ts';
 import { unfencedWarnings } from './fences.ts';
 import { assertPreflightPasses, buildPreflightRequests, checkApiServerSettings } from './preflight.ts';
+import { isServingNow } from './serving-now.ts';
 import { assertAgentsUnderstand, withFencesForAgents } from './older-agents.ts';
 
 /** The inputs available to a repair while it plans. They include no terminal, because planning prints nothing. */
@@ -220,9 +221,10 @@ async function reviewOperation(draft: OperationDraft, sources: RepairSources): P
     (await import('./without-nodes.ts')).assertCanAddressMembers(plan, connection.endpoints);
   }
   progress.wait('checking disks and ports');
-  const [nodeWarnings, apiServerWarnings] = await Promise.all([
+  const [nodeWarnings, apiServerWarnings, servedBefore] = await Promise.all([
     assertPreflightPasses(connection, buildPreflightRequests(plan), signal),
     sources.cachedCluster === undefined ? checkApiServerSettings(connection, plan, signal) : [],
+    sources.cachedCluster === undefined && isServingNow(draft, signal),
   ]);
   await assertAgentsUnderstand(connection, reviewedPlan, signal);
   // Check now whether the plan would lock the user out, so that we refuse before the confirmation prompt.
@@ -239,7 +241,7 @@ async function reviewOperation(draft: OperationDraft, sources: RepairSources): P
   const allNotes = [...new Set([...notes, ...nodeWarnings.map((warning) => `warning: ${warning}`)])];
   return {
     ...draft,
-    reviewedPlan,
+    reviewedPlan: servedBefore ? { ...reviewedPlan, servedBefore } : reviewedPlan,
     effects,
     objections: objectionsTo(effects, cluster),
     warnings: [...warnings, ...apiServerWarnings, ...unfencedWarnings(plan)],

@@ -1,5 +1,6 @@
 import { inLines } from '../../core/base/errors/advice.ts';
 import { catchFailure, exitCode, type ExitCode, Failure } from '../../core/base/errors/failure.ts';
+import { failureFromRecord } from '../../core/base/protocol/failure-record.ts';
 import { rememberFencesOf } from '../cluster/fence-memory.ts';
 import type { CommandContext } from '../connect/context.ts';
 import { askForClusterName, formatStakes } from '../report/ask.ts';
@@ -9,7 +10,7 @@ import type { ReviewedPlan } from '../safety/review.ts';
 import { executeOperation, type ExecuteOperationOptions } from './coordination/execute-operation.ts';
 import { OperationFailure, printReport, reportUnfinished, rolledBackFailure } from './report.ts';
 import { fetchOwnOperation, type MergedOperation } from './resume/merged-operation.ts';
-import { describeRollback, rollBack } from './resume/roll-back.ts';
+import { describeRollback, reportRollback, rollBack } from './resume/roll-back.ts';
 import { openOperationOnAgents } from './session.ts';
 
 export interface RunOperationOptions extends ExecuteOperationOptions {
@@ -51,11 +52,21 @@ export async function runOperation(options: RunOperationOptions & { readonly pla
   const elapsedMs = Math.round(performance.now() - startMs);
   const report = (operation: MergedOperation) => reportUnfinished({ operation, goal: 'done', result }, options);
   const operation = await fetchOwnOperation(connection, plan);
+  if ('rolledBackAfter' in result && result.rolledBackAfter !== undefined) {
+    const cause = failureFromRecord(result.rolledBackAfter, undefined);
+    // If the rollback has failed too, its report doesn't name the first failure.
+    if (result.end === 'stopped') terminal.note(`${plan.id} failed, and its rollback did not finish: ${cause.message}`);
+    const rollback = await reportRollback(
+      { operation, goal: 'rolled-back', result },
+      { ...options, states: operation.state.steps, skippedNodes: [...operation.unreached.keys()] },
+    );
+    throw rollback.failure ?? rolledBackFailure(rollback, cause, signal);
+  }
   if (result.end === 'finished') printReport({ plan, journals: operation.journals, terminal, format, elapsedMs });
   if (result.end === 'finished') await rememberFencesOf(plan, connection);
   const { failure, canRollBackNow } = await report(operation);
   if (failure === undefined) return exitCode.done;
-  if (!canRollBackNow) throw failure;
+  if (!canRollBackNow || context.onFailure === 'stay') throw failure;
 
   // After a Ctrl-C, the rollback needs a signal of its own. A second Ctrl-C still ends the process.
   const rollbackContext = { ...context, signal: signal.aborted ? new AbortController().signal : signal };

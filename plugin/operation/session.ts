@@ -1,9 +1,8 @@
 import type * as v from 'valibot';
 import { inLines } from '../../core/base/errors/advice.ts';
 import type { AgentConnections } from '../../core/api/coordination/agents.ts';
-import { closeOperationOnNodes } from '../../core/api/coordination/requests.ts';
+import { closeOperationOnNodes, turnBackOnNodes } from '../../core/api/coordination/requests.ts';
 import { operationApi } from '../../core/api/routes/operations.ts';
-import { ignoringReply } from '../../core/api/routes/endpoint.ts';
 import { advise, catchFailure, Failure } from '../../core/base/errors/failure.ts';
 import type { OperationOutcome } from '../../core/cluster/operation/journal.ts';
 import type { operationsReply, StoredOperation } from '../../core/cluster/operation/messages.ts';
@@ -151,48 +150,14 @@ export async function fetchOperation(
   });
 }
 
-/** The timeout is long because the agent lets a running step finish before it changes the operation's direction. */
-const setDirectionTimeoutMs = 120_000;
-
-/**
- * Marks the operation as rolling back on all nodes before anything is undone, so that they refuse to resume it. If one
- * node objects, the mark is removed from the others.
- * @throws {Failure}
- */
+/** Marks the operation as rolling back on the nodes, which ends the work of any coordinator. @throws {Failure} */
 export async function startRollback(
   connection: ClusterConnection,
   plan: Plan,
-  {
-    nodes,
-    by: requestedBy,
-    force,
-    signal,
-  }: { readonly nodes: readonly string[]; readonly by: string; readonly force: boolean; readonly signal: AbortSignal },
+  options: Omit<Parameters<typeof turnBackOnNodes>[1], 'plan'>,
 ): Promise<void> {
-  await assertCanStopCoordinator(connection, plan, signal);
-  const setDirection = async (node: string, direction: 'back' | 'on', requestSignal: AbortSignal) => {
-    const body = { way: direction, by: requestedBy, force };
-    const request = {
-      ...ignoringReply(operationApi.setDirection.request({ params: { id: plan.id }, body })),
-      timeoutMs: setDirectionTimeoutMs,
-    };
-    try {
-      await askAgent(connection, getNodeByName(connection, node), request, requestSignal);
-    } catch (error) {
-      // Ignore `operation-closed`: a closed operation can't be resumed, so it needn't be marked.
-      if (!(error instanceof Failure) || error.reason !== 'operation-closed') throw error;
-    }
-  };
-  const outcomes = await Promise.allSettled(nodes.map(async (node) => setDirection(node, 'back', signal)));
-  const rejection = outcomes.find((outcome) => outcome.status === 'rejected');
-  if (rejection === undefined) return;
-  const neverAbortedSignal = new AbortController().signal;
-  await Promise.allSettled(
-    nodes
-      .filter((_, index) => outcomes[index]?.status === 'fulfilled')
-      .map(async (node) => setDirection(node, 'on', neverAbortedSignal)),
-  );
-  throw rejection.reason;
+  await assertCanStopCoordinator(connection, plan, options.signal);
+  await turnBackOnNodes(agentConnectionsOf(connection), { ...options, plan });
 }
 
 export async function closeOperationOnAgents(

@@ -148,7 +148,9 @@ testAll('doctor --fix starts a stopped systemd unit', async () => {
 testAll("config set edits a unit's variables, and doctor --fix finishes it after Ctrl-C", async () => {
   let plugin: ChildProcess | undefined;
   const [interrupted] = await Promise.all([
-    stage.plugin(['config', 'set', 'snapshot-count=5000', ...consent], { meanwhile: (child) => (plugin = child) }),
+    stage.plugin(['config', 'set', 'snapshot-count=5000', '--no-rollback', ...consent], {
+      meanwhile: (child) => (plugin = child),
+    }),
     onNode(`until grep -q 'COUNT.*5000' ${variables}; do sleep 0.1; done`).then(() => plugin?.kill('SIGINT')),
   ]);
   expect(interrupted.stderr).toContain('kubectl etcd operation resume');

@@ -168,7 +168,7 @@ testAll(
     const hasLearner = async () => /true$/m.test((await stage.lab.etcdctl('cp2', ['member', 'list'])).stdout);
     const wait = { timeoutMs: 120_000, intervalMs: 1000 };
     let interrupt = (): unknown => undefined;
-    const replacing = stage.plugin(['member', 'replace', 'cp1', '--ssh', 'ssh-cp1', ...consent], {
+    const replacing = stage.plugin(['member', 'replace', 'cp1', '--ssh', 'ssh-cp1', '--no-rollback', ...consent], {
       environment: { PATH: ssh.PATH },
       meanwhile: (child) => void (interrupt = () => child.kill('SIGINT')),
     });

@@ -84,7 +84,7 @@ testAll(
     const before = descriptions();
     expect(await plugin('config set snapshot-count=500')).toMatchObject({ code: 5, stdout: '' });
     expect(descriptions()).toEqual(before);
-    const { code, stderr } = await runPlugin(`config set snapshot-count=500 ${agreed}`.split(' '), {
+    const { code, stderr } = await runPlugin(`config set snapshot-count=500 ${agreed} --no-rollback`.split(' '), {
       environment: cluster.environment,
       meanwhile: (child, output) =>
         child.stderr?.on('data', () => {

@@ -2,7 +2,13 @@ import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import * as v from 'valibot';
 import { retryWhileUnreachable, type AgentConnections } from '../../../core/api/coordination/agents.ts';
-import { coordinateOperation, failureRecordOf } from '../../../core/api/coordination/coordinate.ts';
+import {
+  coordinateOperation,
+  type CoordinatorContext,
+  failureRecordOf,
+  isRollingBackUnattended,
+  rollBackAfter,
+} from '../../../core/api/coordination/coordinate.ts';
 import { claimOperationOnNodes } from '../../../core/api/coordination/requests.ts';
 import { exitCode, Failure, messageOf, refusalFailure } from '../../../core/base/errors/failure.ts';
 import {
@@ -37,6 +43,10 @@ const promptTimeoutsMs = { silence: 4_000, stopping: 30_000 };
  * measure the live data.
  */
 const requirementsTimeoutMs = 120_000;
+
+function interruption(): Failure {
+  return new Failure({ reason: 'interrupted', what: 'interrupted', exit: exitCode.interrupted });
+}
 
 /** One job that this node coordinates, from start to finish. */
 export class RunningCoordinatorJob {
@@ -75,7 +85,9 @@ export class RunningCoordinatorJob {
       if (this.isCoordinating) await this.#deleteJobFile();
       this.state = result === undefined ? 'left' : 'ended';
       if (result !== undefined) this.subscribers.publish({ event: 'ended', ending: result });
-      if (result !== undefined && result.end !== 'finished') {
+      if (result?.end === 'finished' && result.rolledBackAfter !== undefined) {
+        log(`${id} rolled back: ${failureFromRecord(result.rolledBackAfter, undefined).message}`);
+      } else if (result !== undefined && result.end !== 'finished') {
         log(`${id} ${result.end}: ${failureFromRecord(result.failure, undefined).message}`);
       }
     }
@@ -90,7 +102,7 @@ export class RunningCoordinatorJob {
   async interrupt(): Promise<boolean> {
     if (this.job.mustFinish) await this.#journalsRead.promise;
     if (this.isCoordinating && this.job.mustFinish && this.#mayHaveMadeChanges) return false;
-    await this.stop(new Failure({ reason: 'interrupted', what: 'interrupted', exit: exitCode.interrupted }));
+    await this.stop(interruption());
     return true;
   }
 
@@ -108,9 +120,14 @@ export class RunningCoordinatorJob {
     this.#stopController.abort(coordinatorReplacedFailure(this.plan.id, this.#operations.node));
   }
 
-  async #coordinate(agents: AgentConnections): Promise<OperationResult> {
+  /** @returns undefined if another coordinator must continue the job. */
+  async #coordinate(agents: AgentConnections): Promise<OperationResult | undefined> {
     const { plan, job } = this;
-    const { goal, nodes } = job;
+    const { nodes, isUnattended } = job;
+    // The agent may have restarted in the middle of its own rollback.
+    const { journal } = await this.#operations.store.read(plan.id);
+    const isRollingBack = job.goal === 'done' && isUnattended === true && isRollingBackUnattended(journal);
+    const goal = isRollingBack ? 'rolled-back' : job.goal;
     const { signal } = this.#stopController;
     const claim = { term: job.term, by: this.#operations.node };
     const { journals, objection } = await retryWhileUnreachable(async () => {
@@ -126,7 +143,8 @@ export class RunningCoordinatorJob {
     const { steps: states, touched } = operationStateOf(plan, journals);
     this.#mayHaveMadeChanges = touched;
     this.#journalsRead.resolve(undefined);
-    return await coordinateOperation({
+    const context: CoordinatorContext = {
+      isUnattended,
       agents,
       plan,
       claim,
@@ -134,8 +152,9 @@ export class RunningCoordinatorJob {
       nodes,
       states,
       signal,
-      assertCoordinating: async () => {
-        const claimResult = await claimOperationOnNodes(agents, { plan, nodes, claim, goal });
+      assertCoordinating: async (direction) => {
+        const currentGoal = direction === 'do' ? 'done' : 'rolled-back';
+        const claimResult = await claimOperationOnNodes(agents, { plan, nodes, claim, goal: currentGoal });
         if (claimResult.objection !== undefined) throw claimResult.objection;
       },
       emit: (event) => this.subscribers.publish(event),
@@ -145,7 +164,11 @@ export class RunningCoordinatorJob {
         if (question.about === 'silence' || job.asksBeforeStopping) await this.#askPlugin(question);
         if (question.about === 'stopping') this.#mayHaveMadeChanges = true;
       },
-    });
+    };
+    if (!isRollingBack) return await coordinateOperation(context);
+    const { failure = failureRecordOf(interruption()) } =
+      [...journals.values()].flat().findLast((record) => record.event === 'failed') ?? {};
+    return await rollBackAfter(failure, { ...context, nodes: [...journals.keys()] });
   }
 
   /**

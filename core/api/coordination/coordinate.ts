@@ -1,7 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { omitUndefined } from '../../base/encoding/defined.ts';
 import { operationApi } from '../routes/operations.ts';
-import { Failure, messageOf } from '../../base/errors/failure.ts';
+import { catchFailure, Failure, messageOf } from '../../base/errors/failure.ts';
 import type {
   CoordinatorClaim,
   CoordinatorPrompt,
@@ -11,13 +11,14 @@ import type {
   RunDirection,
 } from '../../cluster/operation/coordinator-messages.ts';
 import type { StepEvent } from '../../cluster/operation/messages.ts';
-import { type NodeStep, stepsOnNode, type Phase, type Plan } from '../../cluster/operation/plan.ts';
-import { operationStateOf, type StepState } from '../../cluster/operation/state.ts';
+import type { JournalRecord } from '../../cluster/operation/journal.ts';
+import { allSteps, type NodeStep, stepsOnNode, type Phase, type Plan } from '../../cluster/operation/plan.ts';
+import { operationStateOf, shouldRollBackUnattended, type StepState } from '../../cluster/operation/state.ts';
 import { failureToRecord, failureFromRecord } from '../../base/protocol/failure-record.ts';
 import { parseJsonLines } from '../../base/protocol/json-lines.ts';
 import type { FailureRecord } from '../../base/protocol/messages.ts';
 import { type AgentConnections, retryDelayMs, isUnreachable, unreachableTimeoutMs } from './agents.ts';
-import { closeOperationOnNodes, fetchJournals, verifyPhaseOnNodes } from './requests.ts';
+import { closeOperationOnNodes, fetchJournals, turnBackOnNodes, verifyPhaseOnNodes } from './requests.ts';
 
 export interface CoordinatorContext extends PhaseContext {
   readonly goal: OperationGoal;
@@ -26,6 +27,8 @@ export interface CoordinatorContext extends PhaseContext {
   readonly states: ReadonlyMap<string, StepState>;
   /** Set after taking over from an unresponsive node, which may have made more progress than `states` shows. */
   readonly mayBeBehind?: boolean;
+  /** See `CoordinatorJob`. */
+  readonly isUnattended?: boolean | undefined;
 }
 
 /** Runs or undoes the remaining steps of an open operation, and closes it. */
@@ -39,7 +42,8 @@ export async function coordinateOperation(context: CoordinatorContext): Promise<
 }
 
 /**
- * Runs the pending steps of `phases`. If a step fails before anything has been stopped, withdraws the operation.
+ * Runs the pending steps of `phases`. If a step fails before anything has been stopped, withdraws the operation. If it
+ * fails later, and nobody attends the operation, rolls it back if that is safe.
  * @returns undefined if all of `phases` are done.
  */
 export async function runPhases(
@@ -51,7 +55,7 @@ export async function runPhases(
     return undefined;
   } catch (error) {
     if (!(error instanceof PhaseFailure)) throw error;
-    return takeoverResultOf(error) ?? (await withdrawIfUntouched(context, error));
+    return takeoverResultOf(error) ?? (await endAfterFailure(context, error));
   }
 }
 
@@ -73,7 +77,7 @@ function takeoverResultOf(phaseFailure: PhaseFailure): OperationResult | undefin
   return failure.reason === 'taken-over' ? { end: 'replaced', failure } : undefined;
 }
 
-async function withdrawIfUntouched(context: CoordinatorContext, phaseFailure: PhaseFailure): Promise<OperationResult> {
+async function endAfterFailure(context: CoordinatorContext, phaseFailure: PhaseFailure): Promise<OperationResult> {
   const { agents, plan } = context;
   const failure = failureRecordOf(phaseFailure.failure);
   // A fresh signal, so that this also runs after Ctrl-C. Each request still has its own timeout.
@@ -92,7 +96,12 @@ async function withdrawIfUntouched(context: CoordinatorContext, phaseFailure: Ph
   // Don't withdraw if the cluster may have been changed, or if a rollback is in progress. The coordinator that started
   // the rollback must finish it.
   if (!isSurelyUntouched || state.undoing) {
-    return { end: 'stopped', phase: phaseFailure.phase.name, failure, served: state.served };
+    // A node that doesn't answer may have served the new data, and would keep it.
+    const isKnown = allSteps(plan).every(({ node }) => journals.has(node));
+    const rollsBack = context.isUnattended === true && isKnown && shouldRollBackUnattended(plan, state);
+    const nodes = context.nodes.filter((node) => journals.has(node));
+    const rollback = rollsBack ? await rollBackAfter(failure, { ...context, nodes }) : undefined;
+    return rollback ?? { end: 'stopped', phase: phaseFailure.phase.name, failure, served: state.served };
   }
   const undoResult = await coordinateOperation({
     ...context,
@@ -103,6 +112,36 @@ async function withdrawIfUntouched(context: CoordinatorContext, phaseFailure: Ph
   });
   if (undoResult.end === 'replaced') return undoResult;
   return { end: 'withdrawn', failure, left: undoResult.end === 'finished' ? undoResult.notClosed : undoResult.failure };
+}
+
+/** Marks the rollbacks in the journals that no person has asked for. */
+const unattendedRollbackAuthor = 'the coordinator, after a failure';
+
+/** Whether a coordinator has begun to roll back by itself, according to one node's journal. */
+export function isRollingBackUnattended(journal: readonly JournalRecord[]): boolean {
+  const turn = journal.findLast((record) => record.event === 'turned');
+  return turn?.way === 'back' && turn.by === unattendedRollbackAuthor;
+}
+
+/**
+ * Rolls back an unattended operation, or continues to. Ignores Ctrl-C, which would leave the cluster down.
+ * @returns undefined if a node objects. Nothing is undone then.
+ */
+export async function rollBackAfter(
+  failure: FailureRecord,
+  context: CoordinatorContext,
+): Promise<OperationResult | undefined> {
+  const { agents, plan, nodes } = context;
+  const { signal } = new AbortController();
+  const turn = { plan, nodes, by: unattendedRollbackAuthor, force: false, signal };
+  if ((await catchFailure(turnBackOnNodes(agents, turn))) instanceof Failure) return undefined;
+  // Read the journals only now. A step whose connection broke may have been running until its node was turned.
+  const request = operationApi.get.request({ params: { id: plan.id } });
+  const { journals, failures } = await fetchJournals(nodes, (node) => agents.ask(node, request, signal));
+  if (failures.size > 0) return undefined;
+  const states = operationStateOf(plan, journals).steps;
+  const result = await coordinateOperation({ ...context, goal: 'rolled-back', states, signal });
+  return result.end === 'finished' || result.end === 'stopped' ? { ...result, rolledBackAfter: failure } : result;
 }
 
 /** Converts a coordinator's error to a record. Unlike a step's failure, it may have no associated node. */
@@ -126,7 +165,7 @@ interface PhaseContext {
    * Called before a phase's steps. Throws if any node reports that another coordinator has taken over, including nodes
    * that have no step in this phase.
    */
-  readonly assertCoordinating?: () => Promise<void>;
+  readonly assertCoordinating?: (direction: RunDirection) => Promise<void>;
   readonly signal: AbortSignal;
 }
 
@@ -161,7 +200,7 @@ async function runPhase(
   emit({ event: 'phase', phase: phase.name, way: direction });
   if (direction === 'do') await verifyPhase(context, phase, isPending);
   if (phase.touches === true) {
-    await context.assertCoordinating?.().catch((error: unknown) => {
+    await context.assertCoordinating?.(direction).catch((error: unknown) => {
       throw new PhaseFailure(phase, error, false);
     });
   }

@@ -1,4 +1,5 @@
 /** Requests that a coordinator sends to all nodes at once. */
+import { ignoringReply } from '../routes/endpoint.ts';
 import { coordinatorApi, operationApi } from '../routes/operations.ts';
 import { Failure, catchFailure, isOneOf } from '../../base/errors/failure.ts';
 import type { CoordinatorClaim, OperationGoal } from '../../cluster/operation/coordinator-messages.ts';
@@ -65,6 +66,36 @@ export async function verifyPhaseOnNodes(
   };
   const nodes = [...new Set(phase.assumes?.map(({ node }) => node))];
   await Promise.all(nodes.map((node) => retryWhileUnreachable(() => agents.ask(node, request, signal), signal)));
+}
+
+/** The timeout is long because the agent lets a running step finish before it changes the operation's direction. */
+const setDirectionTimeoutMs = 120_000;
+
+/**
+ * Marks the operation as rolling back on all nodes before anything is undone, so that they refuse to resume it. If one
+ * node objects, the mark is removed from the others.
+ * @throws {Failure}
+ */
+export async function turnBackOnNodes(
+  agents: AgentConnections,
+  options: PlanAndNodes & { readonly by: string; readonly force: boolean; readonly signal: AbortSignal },
+): Promise<void> {
+  const { plan, nodes, by, force, signal } = options;
+  const setDirection = async (node: string, way: 'back' | 'on', requestSignal: AbortSignal) => {
+    const request = operationApi.setDirection.request({ params: { id: plan.id }, body: { way, by, force } });
+    try {
+      await agents.ask(node, { ...ignoringReply(request), timeoutMs: setDirectionTimeoutMs }, requestSignal);
+    } catch (error) {
+      // Ignore `operation-closed`: a closed operation can't be resumed, so it needn't be marked.
+      if (!(error instanceof Failure) || error.reason !== 'operation-closed') throw error;
+    }
+  };
+  const outcomes = await Promise.allSettled(nodes.map((node) => setDirection(node, 'back', signal)));
+  const rejection = outcomes.find((outcome) => outcome.status === 'rejected');
+  if (rejection === undefined) return;
+  const markedNodes = nodes.filter((_, index) => outcomes[index]?.status === 'fulfilled');
+  await Promise.allSettled(markedNodes.map((node) => setDirection(node, 'on', new AbortController().signal)));
+  throw rejection.reason;
 }
 
 /** @returns the failures of the nodes that still have the operation open. */

@@ -34,6 +34,8 @@ export const coordinatorJob = v.object({
   asksBeforeStopping: v.boolean(),
   /** Set if the user can connect only through the API server. Ctrl-C must then not leave the API server stopped. */
   mustFinish: v.boolean(),
+  /** Set if nobody attends the operation, so that the coordinator must end an outage that a failure leaves behind. */
+  isUnattended: v.optional(v.boolean()),
 });
 export type CoordinatorJob = v.InferOutput<typeof coordinatorJob>;
 
@@ -50,10 +52,22 @@ export const coordinatorCandidate = v.object({
 });
 export type CoordinatorCandidate = v.InferOutput<typeof coordinatorCandidate>;
 
+/**
+ * `rolledBackAfter` is the failure that made the coordinator of an unattended operation roll back. The rest of the result
+ * then describes that rollback.
+ */
+const ofRollback = { rolledBackAfter: v.optional(failureRecord) };
+
 const operationResult = v.variant('end', [
   /** All steps have run. `notClosed` says why a node still has the operation open. */
-  v.object({ end: v.literal('finished'), notClosed: v.optional(failureRecord) }),
-  v.object({ end: v.literal('stopped'), phase: v.string(), failure: failureRecord, served: v.boolean() }),
+  v.object({ end: v.literal('finished'), notClosed: v.optional(failureRecord), ...ofRollback }),
+  v.object({
+    end: v.literal('stopped'),
+    phase: v.string(),
+    failure: failureRecord,
+    served: v.boolean(),
+    ...ofRollback,
+  }),
   /**
    * The operation was withdrawn before it stopped anything. If some of its preparations couldn't be undone, `left` says
    * why.

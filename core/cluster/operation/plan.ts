@@ -107,6 +107,8 @@ export const plan = v.object({
    * the outage, so it is refused once quorum has returned.
    */
   beganWithoutQuorum: v.optional(v.boolean()),
+  /** Set if the cluster was serving when the plan was made, and would serve again after a rollback. */
+  servedBefore: v.optional(v.boolean()),
   /**
    * The address changes that this `readdress` can't write to kubeadm's ConfigMaps, because no API server will be
    * running afterwards.

@@ -1,7 +1,8 @@
 /** Computes an operation's state from its plan and its nodes' journals. Pure. */
 import type { FailureRecord } from '../../base/protocol/messages.ts';
 import type { JournalRecord, OperationOutcome } from './journal.ts';
-import { type Phase, type Plan, allSteps, type Step, type StepKind } from './plan.ts';
+import { type Phase, type Plan, allSteps, hadNoData, type Step, type StepKind } from './plan.ts';
+import { isApiServer, isEtcd } from './workload.ts';
 
 export type StepState = 'open' | 'begun' | 'done' | 'failed' | 'undoing' | 'undone';
 
@@ -83,6 +84,26 @@ export function componentsDown(plan: Plan, states: ReadonlyMap<string, StepState
     }
   }
   return [...down.values()];
+}
+
+/**
+ * Whether a rollback would end an outage that the operation has caused, and would lose nothing. If the operation keeps
+ * nothing down, a rollback could only restart components that work.
+ */
+export function shouldRollBackUnattended(plan: Plan, { steps, served, undoing }: OperationState): boolean {
+  if (plan.servedBefore !== true || served || undoing || hadNoData(plan)) return false;
+  const begunSteps = allSteps(plan).filter(({ id }) => steps.has(id));
+  // A member that has left can't return with its old data.
+  if (begunSteps.some(({ does }) => does.kind === 'member-remove')) return false;
+  // Unless the plan has stopped API servers, we don't control etcd's clients. They can write as soon as the new cluster
+  // has a quorum.
+  const exchangeCount = begunSteps.filter(({ does }) => does.kind === 'exchange').length;
+  const startCount = begunSteps.filter(
+    ({ id, does }) => does.kind === 'start' && does.workloads.some(isEtcd) && steps.get(id) === 'done',
+  ).length;
+  const hasStoppedClients = begunSteps.some(({ does }) => does.kind === 'stop' && does.workloads.some(isApiServer));
+  if (exchangeCount > 0 && startCount * 2 > exchangeCount && !hasStoppedClients) return false;
+  return componentsDown(plan, steps).length > 0;
 }
 
 /** The components that the operation has stopped on this node, and has not tried to start again. */

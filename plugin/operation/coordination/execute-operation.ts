@@ -31,7 +31,7 @@ import { buildPreflightRequests, assertPreflightPasses } from '../preflight.ts';
 import { fetchOwnOperation } from '../resume/merged-operation.ts';
 import { agentConnectionsOf } from '../session.ts';
 import { assertDeadNodesUnreachable } from '../dead-nodes.ts';
-import { OperationProgressDisplay, isHungUp } from '../progress-display.ts';
+import { OperationProgressDisplay } from '../progress-display.ts';
 import {
   currentCoordinator,
   respondingCandidates,
@@ -73,6 +73,15 @@ export async function executeOperation(options: ExecuteOperationOptions, task: T
   return { end: 'replaced', failure: failureRecordOf(result) };
 }
 
+/**
+ * Whether the signal that has arrived is no request to stop the operation. A terminal goes away with its SSH session,
+ * and a script gets SIGTERM when its job runs out of time. In both cases nobody is left to end an outage.
+ */
+function letsFinish({ signal, onFailure }: CommandContext): boolean {
+  const cause = signal.reason instanceof Failure ? signal.reason.cause : undefined;
+  return cause === 'SIGHUP' || (cause === 'SIGTERM' && onFailure === 'unattended');
+}
+
 async function coordinateOrWatch(options: ExecuteOperationOptions, task: Task): Promise<OperationResult> {
   const { connection, plan, context } = options;
   const { terminal, signal } = context;
@@ -85,7 +94,11 @@ async function coordinateOrWatch(options: ExecuteOperationOptions, task: Task): 
   const choice = activeCoordinator === undefined ? chooseCoordinator(candidates, options) : { node: activeCoordinator };
   // Create the display before opening the operation, so that the user also gets feedback for a Ctrl-C during the
   // opening.
-  using display = new OperationProgressDisplay(terminal, plan, { signal, mayContinue: mustFinish(plan, connection) });
+  using display = new OperationProgressDisplay(terminal, plan, {
+    signal,
+    mayContinue: mustFinish(plan, connection),
+    letsFinish: () => letsFinish(context),
+  });
   await task.open?.();
 
   const lastTerm = Math.max(0, ...responders.map(({ term }) => term));
@@ -114,12 +127,15 @@ async function coordinateOrWatch(options: ExecuteOperationOptions, task: Task): 
     nodes: [...nodes],
     asksBeforeStopping,
     mustFinish: mustFinish(plan, connection),
+    isUnattended: coordinatorContext.isUnattended,
   };
   const watchOptions = {
     ...coordinatorContext,
     ...choice,
     connection,
     terminal,
+    signal,
+    letsFinish: () => letsFinish(context),
     job: activeCoordinator === undefined ? job : undefined,
   };
   const result = await new CoordinatorWatcher(watchOptions).watchUntilEnd();
@@ -145,17 +161,21 @@ async function coordinateOrWatch(options: ExecuteOperationOptions, task: Task): 
  * node coordinates.
  */
 function localCoordinatorContext(
-  {
-    connection,
-    plan,
-    context: { signal },
-    prepareStep,
-    beforeStopping,
-    states: previousStates,
-  }: ExecuteOperationOptions,
+  { connection, plan, context, prepareStep, beforeStopping, states: previousStates }: ExecuteOperationOptions,
   { goal, nodes, display, term }: Task & { readonly display: OperationProgressDisplay; readonly term: number },
 ): CoordinatorContext {
   const states = new Map(previousStates);
+  // Once something may be stopped, only a request to stop ends the work. Until then, any signal withdraws the operation.
+  let mayHaveStopped = plan.phases.some(
+    ({ touches, steps }) => touches === true && steps.some(({ id }) => states.has(id)),
+  );
+  const stopController = new AbortController();
+  const { signal } = stopController;
+  const onSignal = () => {
+    if (!mayHaveStopped || !letsFinish(context)) stopController.abort(context.signal.reason);
+  };
+  if (context.signal.aborted) onSignal();
+  else context.signal.addEventListener('abort', onSignal, { once: true });
   return {
     plan,
     goal,
@@ -163,10 +183,14 @@ function localCoordinatorContext(
     states,
     prepareStep,
     signal,
+    isUnattended: context.onFailure === 'unattended' || context.onFailure === 'roll-back',
     agents: agentConnectionsOf(connection),
     claim: { term, by: `${defaultAccessFileOwner()} (process ${process.pid})` },
     emit: (event) => {
       if (event.event === 'step-done') states.set(event.step, event.way === 'do' ? 'done' : 'undone');
+      if (event.event === 'phase') {
+        mayHaveStopped ||= plan.phases.some(({ name, touches }) => name === event.phase && touches === true);
+      }
       display.show(event);
     },
     requireNeeds: (steps) => assertPreflightPasses(connection, buildPreflightRequests(plan, steps), signal),
@@ -195,7 +219,7 @@ function phasesForPlugin({ plan, prepareStep }: ExecuteOperationOptions): Plan['
 async function takeOver(coordinatorContext: CoordinatorContext): Promise<OperationResult> {
   const { plan } = coordinatorContext;
   const { journals, objection } = await claimOperationOnNodes(coordinatorContext.agents, coordinatorContext);
-  if (objection !== undefined) throw objection;
+  if (objection !== undefined) return { end: 'replaced', failure: failureRecordOf(objection) };
   const { steps } = operationStateOf(plan, journals);
   const states = new Map([...coordinatorContext.states, ...steps]);
   // Infer the step states of nodes that don't answer. If a phase has begun since the coordinator's last event, those
@@ -220,6 +244,7 @@ async function readResultFromJournals(
   const failure = failureRecordOf(lostResult.failure);
   const isClosedAs = (outcome: OperationGoal) => nodes.every((node) => outcomeByNode.get(node) === outcome);
   if (isClosedAs(goal)) return { end: 'finished' };
+  if (goal === 'done' && isClosedAs('rolled-back')) return { end: 'finished', rolledBackAfter: failure };
   if (isClosedAs('withdrawn')) return { end: 'withdrawn', failure };
   return { end: 'stopped', phase: (phase ?? plan.phases.at(-1))?.name ?? '', failure, served };
 }
@@ -240,6 +265,7 @@ interface CoordinatorWatchOptions extends Pick<
 > {
   readonly connection: ClusterConnection;
   readonly terminal: Terminal;
+  readonly letsFinish: () => boolean;
   /** The coordinator. */
   readonly node: string;
   /** The job for the coordinator. Undefined if the job is already running. */
@@ -288,7 +314,7 @@ class CoordinatorWatcher {
       if (resultOrFailure.reason === 'coordinator-lost') return this.#lostResult(resultOrFailure);
       // Give up on an unexpected error only if the connection is direct. An API server that is starting fails in many
       // ways, and even denies access for a moment, so we retry its errors.
-      if (isHungUp(signal) || (isDirect && !isUnreachable(resultOrFailure))) {
+      if (this.#options.letsFinish() || (isDirect && !isUnreachable(resultOrFailure))) {
         throw this.#notFollowedFailure(formatFailureSummary(resultOrFailure));
       }
       if (this.#disconnectedAtMs === undefined) {
@@ -367,8 +393,8 @@ class CoordinatorWatcher {
   }
 
   async #interrupt(): Promise<void> {
-    if (isHungUp(this.#options.signal)) {
-      this.#detachController.abort(this.#notFollowedFailure('the terminal was closed'));
+    if (this.#options.letsFinish()) {
+      this.#detachController.abort(this.#notFollowedFailure('the command was terminated, or its terminal was closed'));
     } else if (
       (await this.#askCoordinator(coordinatorApi.stop.request({ ...this.#jobRequestParams(), body: {} }))).stops ===
       false

@@ -2,6 +2,7 @@
 import type { Message } from '../../../core/base/errors/advice.ts';
 import { advise, type Failure } from '../../../core/base/errors/failure.ts';
 import { allSteps, type NodeStep, type Plan, type Step, type StepKind } from '../../../core/cluster/operation/plan.ts';
+import type { OperationGoal, OperationResult } from '../../../core/cluster/operation/coordinator-messages.ts';
 import type { StepState } from '../../../core/cluster/operation/state.ts';
 import { isApiServer } from '../../../core/cluster/operation/workload.ts';
 import { inspect } from '../../cluster/inspect.ts';
@@ -149,9 +150,39 @@ export async function rollBack(
   const goal = hasEverChangedCluster(operation) ? 'rolled-back' : 'withdrawn';
   const result = await executeOperation({ connection, plan: restrictedPlan, context, states }, { goal, nodes });
   const endedOperation = await fetchOwnOperation(connection, plan, [...deadNodes, ...skippedNodes]);
-  const { failure } = await reportUnfinished({ operation: endedOperation, goal, result }, { connection, context });
+  const end = { operation: endedOperation, goal, result } as const;
+  return await reportRollback(end, { connection, context, states, deadNodes, skippedNodes, outcomeByClosedNode });
+}
+
+/**
+ * Describes a rollback that has ended.
+ * @param options.states the step states before the rollback.
+ * @param options.outcomeByClosedNode the nodes that had closed the operation before the rollback.
+ * @returns the rollback, with a failure if a node still has the operation open.
+ * @throws {Failure} exit code 6 if it has stopped half-way.
+ */
+export async function reportRollback(
+  end: { readonly operation: MergedOperation; readonly goal: OperationGoal; readonly result: OperationResult },
+  options: {
+    readonly connection: ClusterConnection;
+    readonly context: CommandContext;
+    readonly states: ReadonlyMap<string, StepState>;
+    readonly deadNodes?: readonly string[];
+    readonly skippedNodes: readonly string[];
+    readonly outcomeByClosedNode?: ReadonlyMap<string, string>;
+  },
+): Promise<Rollback & { readonly failure?: Failure }> {
+  const { operation, result } = end;
+  const { states, deadNodes = [], skippedNodes, outcomeByClosedNode = new Map<string, string>() } = options;
+  const { failure } = await reportUnfinished(end, options);
   if (failure !== undefined && result.end !== 'finished') throw failure;
 
+  const { plan } = operation;
+  const { id } = plan;
+  const nodes = plan.nodes.filter(
+    (node) => ![...deadNodes, ...skippedNodes, ...outcomeByClosedNode.keys()].includes(node),
+  );
+  const restrictedPlan = restrictPlanToNodes(plan, nodes);
   const stoppedNodes = nodesLeftStopped(restrictedPlan, states);
   const restoredNodes = nodes.filter((node) => !stoppedNodes.includes(node));
   const verbPhrase = restoredNodes.length === 1 ? 'is as it was' : 'are as they were';
@@ -182,7 +213,7 @@ export async function rollBack(
     ),
   ];
   const summary = `Rolled back ${id}${restoredNodes.length === 0 ? '' : `: ${restoredNodes.join(', ')} ${verbPhrase}`}.`;
-  return { operation: endedOperation, summary, notes, ...(failure && { failure }) };
+  return { operation, summary, notes, ...(failure && { failure }) };
 }
 
 /** A rollback that was finished before this command. @throws {Failure} as `describeEarlierRollback` does. */

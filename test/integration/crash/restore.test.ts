@@ -4,13 +4,14 @@
  */
 import { afterAll, beforeAll, describe, expect, jest, test } from '@jest/globals';
 import type { ChildProcess } from 'node:child_process';
-import { globSync, readdirSync, readFileSync } from 'node:fs';
+import { globSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { done, expectCode } from '../../support/local/expect-code.ts';
 import { printedWay } from '../../support/local/printed-ways.ts';
 import { runAtTerminal } from '../../support/local/run-at-terminal.ts';
 import type { Ran } from '../../support/local/run-plugin.ts';
 import { testAll, testEach } from '../../support/local/tier.ts';
+import { until } from '../../support/local/until.ts';
 import { writeKeys } from './write-keys.ts';
 import { consent, Scene } from './scene.ts';
 
@@ -170,7 +171,7 @@ describe('an interrupted restore', () => {
     'says what is down after Ctrl-C, and the printed %s works',
     async (way) => {
       const later = writeLater();
-      const ran = await restoreUntil('stop-etcd', pressCtrlC);
+      const ran = await restoreUntil('stop-etcd', pressCtrlC, '--no-rollback');
       expect(expectCode(ran, 6).stderr).toMatch(/down now: etcd on n1, n2, n3\n.*stays down/);
       const down = names.map((node) => ({ node, component: 'etcd' }));
       expect(ran.result).toMatchObject({ outcome: 'stopped', error: { reason: 'interrupted' }, down });
@@ -180,12 +181,42 @@ describe('an interrupted restore', () => {
     },
   );
 
-  test('rolls back after Ctrl-C with --rollback-on-failure', async () => {
+  testEach(['SIGINT', 'SIGTERM --rollback-on-failure'], ['SIGINT'])('rolls back after %s', async (words) => {
+    const [signal, ...flags] = words.split(' ');
     const later = writeLater();
-    const ran = await restoreUntil('stop-etcd', pressCtrlC, '--rollback-on-failure');
+    const ran = await restoreUntil('stop-etcd', (child) => child.kill(signal as NodeJS.Signals), ...flags);
     expect(ran).toMatchObject({ code: 130, result: { outcome: 'rolled-back' } });
     await expectAsBefore(await plugin('operation', 'list'), later);
   });
+
+  testEach(['with the plugin', 'without the plugin', 'across a restart of the agent'], ['without the plugin'])(
+    'rolls back after a failed step, %s',
+    async (how) => {
+      const later = writeLater();
+      const isWatched = how === 'with the plugin';
+      const known = new Set(scene.operationsOn('n1'));
+      const stopping = scene.until('begun', 'stop-etcd', known);
+      const [ran] = await Promise.all([
+        scene.during(['restore', snapshot, ...consent], (child) => {
+          if (!isWatched) void stopping.then(() => child.kill('SIGTERM'));
+        }),
+        // Without the data that it has built, n2 fails in the exchange.
+        scene.until('done', 'prepare.n2.rehearse', known).then(({ id }) => {
+          rmSync(join(scene.folder('n2'), 'data-kubectl-etcd', id, 'kubectl-etcd-new'), { recursive: true });
+        }),
+      ]);
+      const { id } = await stopping;
+      if (how.includes('agent')) {
+        const coordinator = /(n\d) coordinates/.exec(ran.stderr)?.[1] ?? '';
+        await until(() => names.every((name) => scene.journalOf(name, id).some(({ event }) => event === 'undone')));
+        await scene.cluster.killAgent(coordinator);
+        await scene.cluster.restartAgent(coordinator);
+      }
+      expect(expectCode(ran, isWatched ? 1 : 6).stderr).toMatch(isWatched ? /was rolled back/ : /has not stopped it/);
+      await scene.untilClosed(id);
+      await expectAsBefore(await plugin('operation', 'list'), later);
+    },
+  );
 
   testAll('offers a rollback after Ctrl-C at a terminal', async () => {
     const later = writeLater();

@@ -10,6 +10,7 @@ import { coordinatorApi, operationApi } from '../../../core/api/routes/operation
 import { Failure, catchFailure, refusalFailure } from '../../../core/base/errors/failure.ts';
 import type { Phase, Step } from '../../../core/cluster/operation/plan.ts';
 import type { ClusterConnection } from '../../../plugin/connect/agent/connection.ts';
+import type { CommandContext } from '../../../plugin/connect/context.ts';
 import { fetchMergedOperation, describeOperationState } from '../../../plugin/operation/resume/merged-operation.ts';
 import { runResume } from '../../../plugin/operation/resume/run-resume.ts';
 import { runRollback } from '../../../plugin/operation/resume/run-rollback.ts';
@@ -31,7 +32,7 @@ const everyStep = ['n1 a', 'n1 b', 'n1 c', 'n1 d', 'n2 a', 'n2 b', 'n3 a', 'n3 c
 /** Starts the operation, and holds it in the step `gate`. */
 async function startUntil(
   gate: string,
-  more: Partial<RunOperationOptions> = {},
+  more: Partial<RunOperationOptions> & Pick<CommandContext, 'onFailure'> = {},
   way = (direct: ClusterConnection) => direct,
 ) {
   const held = shutGate(gate);
@@ -45,7 +46,7 @@ async function startUntil(
     return stream;
   };
   const interrupted = new AbortController();
-  const context = agents.context(interrupted.signal);
+  const context = { ...agents.context(interrupted.signal), onFailure: more.onFailure };
   const ended = catchFailure(
     runOperation({
       connection: way({ ...direct, open }),
@@ -118,6 +119,41 @@ describe('without the plugin', () => {
     await untilState(expected);
     expect(agents.fetched.includes('n3 c')).toBe(awayMs === 0);
   });
+});
+
+describe('with --yes', () => {
+  const unattended = { onFailure: 'unattended' } as const;
+
+  test('SIGTERM ends the command, and the nodes finish the operation', async () => {
+    const { ended, release, send } = await startUntil('n2 b', unattended);
+    send('SIGTERM');
+    expect(await ended).toMatchObject({ reason: 'not-followed', exit: 6 });
+    release();
+    await untilState(/^done$/);
+  });
+
+  test.each([
+    ['finishes an operation that may have stopped something', 'n2 b', 'done'],
+    ['withdraws an operation that has stopped nothing', 'n2 a', 'withdrawn'],
+  ])('after SIGTERM, a plugin that coordinates %s', async (_, gate, outcome) => {
+    agents.environment = { KUBECTL_ETCD_COORDINATOR: 'plugin' };
+    const { ended, release, send } = await startUntil(gate, unattended);
+    send('SIGTERM');
+    release();
+    await ended;
+    expect(await state()).toBe(outcome);
+  });
+
+  test.each(['stay', 'roll-back'] as const)(
+    'SIGTERM stops the operation if the user has chosen to %s',
+    async (onFailure) => {
+      const { ended, release, send } = await startUntil('n2 b', { onFailure });
+      send('SIGTERM');
+      await untilState(/^stopped in b/);
+      release();
+      expect(await ended).toMatchObject({ exit: onFailure === 'stay' ? 6 : 130 });
+    },
+  );
 });
 
 describe('Ctrl-C', () => {

@@ -1,5 +1,6 @@
 import { describe, expect, test } from '@jest/globals';
-import { operationStateOf } from '../../../../core/cluster/operation/state.ts';
+import type { Plan, Step } from '../../../../core/cluster/operation/plan.ts';
+import { operationStateOf, shouldRollBackUnattended } from '../../../../core/cluster/operation/state.ts';
 import { journalsOf, planOf } from './plans.ts';
 
 const plan = planOf('stage: n1', 'build: n1 n2', 'stop!: n1 n2', 'serve!!: n1');
@@ -103,5 +104,46 @@ describe("an operation's state, derived from the nodes' journals,", () => {
       ...(closed.length === 0 ? [] : [`closed ${closed.join(' ')}`]),
     ];
     expect(words.join(', ')).toBe(stands);
+  });
+});
+
+describe('an unattended restore that has failed', () => {
+  const workloadsOf = (...components: string[]) => components.map((component) => ({ component }));
+  const restoreWith = (steps: Readonly<Record<string, object>> = {}): Plan => {
+    const stepByPhase: Record<string, object> = {
+      stop: { kind: 'stop', workloads: workloadsOf('etcd', 'kube-apiserver') },
+      exchange: { kind: 'exchange', hadMember: true },
+      start: { kind: 'start', workloads: workloadsOf('etcd') },
+      serve: { kind: 'start', workloads: workloadsOf('kube-apiserver') },
+      ...steps,
+    };
+    const restore = planOf('stop!: n1', 'exchange!: n1', 'start!: n1', 'serve!!: n1');
+    const phases = restore.phases.map((phase) => ({
+      ...phase,
+      steps: phase.steps.map((step) => ({ ...step, does: stepByPhase[phase.name] as Step })),
+    }));
+    return { ...restore, phases, servedBefore: true };
+  };
+  const onlyEtcd = restoreWith({ stop: { kind: 'stop', workloads: workloadsOf('etcd', 'kube-scheduler') } });
+  const exchanged = 'stop done, exchange done';
+
+  test.each<[when: string, rollsBack: boolean, journal: string, plan?: Plan]>([
+    ['everything is down', true, 'stop done, exchange failed'],
+    ['etcd runs on the new data, but no API server does', true, `${exchanged}, start done`],
+    ['an API server may have used the new data', false, `${exchanged}, start done, serve failed`],
+    ["etcd doesn't start, and has other clients", true, `${exchanged}, start failed`, onlyEtcd],
+    ['other clients may have used the new data', false, `${exchanged}, start done`, onlyEtcd],
+    ['the cluster was down before', false, exchanged, { ...restoreWith(), servedBefore: undefined }],
+    ['no node had data', false, exchanged, restoreWith({ exchange: { kind: 'exchange', hadMember: false } })],
+    [
+      'a member may have left',
+      false,
+      'stop done, exchange failed',
+      restoreWith({ exchange: { kind: 'member-remove' } }),
+    ],
+    ['it keeps nothing down', false, exchanged, restoreWith({ stop: { kind: 'write' } })],
+    ['somebody else is rolling back', false, `${exchanged}, exchange undoing`],
+  ])('is rolled back if %s: %s', (_, rollsBack, n1, restore = restoreWith()) => {
+    expect(shouldRollBackUnattended(restore, operationStateOf(restore, journalsOf({ n1 })))).toBe(rollsBack);
   });
 });
