@@ -2,8 +2,16 @@
 import { posix } from 'node:path';
 import { omitUndefined } from '../../core/base/encoding/defined.ts';
 import type { NodeState } from '../../core/cluster/operation/messages.ts';
-import type { DataDirectories, EtcdFlags, Phase, Plan, NodeStep, Step } from '../../core/cluster/operation/plan.ts';
-import { type Workload, isEtcd } from '../../core/cluster/operation/workload.ts';
+import {
+  allSteps,
+  type DataDirectories,
+  type EtcdFlags,
+  type Phase,
+  type Plan,
+  type NodeStep,
+  type Step,
+} from '../../core/cluster/operation/plan.ts';
+import { type Workload, isApiServer, isEtcd } from '../../core/cluster/operation/workload.ts';
 import { renderTable } from '../report/table.ts';
 
 /**
@@ -71,6 +79,54 @@ export function newClusterFlags({ workloads, etcd }: NodeState, initialCluster: 
     ...(etcd?.initial?.forcesNewCluster === true ? { 'force-new-cluster': null } : {}),
   };
   return Object.keys(etcdFlags).length === 0 ? {} : { etcdFlags };
+}
+
+/**
+ * The phase that writes etcd's flags to kubeadm-config, from which `kubeadm upgrade` generates the manifests. It has no
+ * step unless a node runs both an API server and a static pod of etcd.
+ * @param again the command with which to retry, for the warning if the step fails.
+ */
+export function recordSettingsPhase(etcdFlags: EtcdFlags, again: string, nodeStates: readonly NodeState[]): Phase {
+  const steps = nodeStates.flatMap(({ node, etcd, apiServer }) =>
+    etcd?.host === 'static-pod' && apiServer !== undefined
+      ? { node, does: { kind: 'record-settings', apiServer, etcdFlags, again } as const }
+      : [],
+  );
+  return createPhase('record', 'update kubeadm-config, so that upgrades keep the settings', steps.slice(0, 1));
+}
+
+/**
+ * Adds a last phase to a plan that sets --initial-cluster-state in a manifest. Without it, the next `kubeadm upgrade`
+ * would remove that flag, and a node that loses its data could start an empty cluster again.
+ */
+export function withGuardRecorded(plan: Plan, nodeStates: readonly NodeState[]): Plan {
+  const steps = allSteps(plan);
+  const setsGuard = steps.some(
+    ({ does }) =>
+      does.kind === 'draft-configuration' ||
+      (does.kind === 'start' && does.etcdFlags?.['initial-cluster-state'] === 'existing'),
+  );
+  if (!setsGuard) return plan;
+  // Prefer an API server that the plan has seen ready. One that the plan leaves stopped can't be used.
+  const lastStepOf = ({ node }: NodeState) =>
+    steps.findLast(
+      (step) =>
+        step.node === node &&
+        (step.does.kind === 'start' || step.does.kind === 'stop') &&
+        step.does.workloads.some(isApiServer),
+    )?.does.kind;
+  const participants = nodeStates.filter(({ node }) => plan.nodes.includes(node));
+  const phase = recordSettingsPhase(
+    { 'initial-cluster-state': 'existing' },
+    'kubectl etcd config set initial-cluster-state=existing',
+    [
+      ...participants.filter((state) => lastStepOf(state) === 'start'),
+      ...participants.filter((state) => lastStepOf(state) === undefined && state.status !== undefined),
+    ],
+  );
+  return phase.steps.length === 0
+    ? plan
+    : { ...plan, phases: [...plan.phases, { ...phase, touches: true, servesNewData: true }] };
 }
 
 /** Gives the workload's set-aside manifest or unit configuration a path specific to this operation. */

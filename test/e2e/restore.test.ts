@@ -5,7 +5,16 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { keepPolling, pollUntil } from '../../core/base/time/poll.ts';
 import { testAll } from '../support/local/tier.ts';
 import { untilEtcd } from './injuries.ts';
-import { before, consent, kills, restoreCaseMs as caseMs, Restoring, type Report, say } from './restoring.ts';
+import {
+  before,
+  consent,
+  kills,
+  restoreCaseMs as caseMs,
+  Restoring,
+  type Report,
+  say,
+  untilBegun,
+} from './restoring.ts';
 import type { Stage } from './stage.ts';
 import { testEndsWhole } from './whole-cluster.ts';
 import { done, expectCode } from '../support/local/expect-code.ts';
@@ -71,6 +80,33 @@ describe('restore', () => {
     );
 
     testAll(
+      'rolls back by itself if a step fails after SIGTERM has ended the plugin',
+      async () => {
+        let terminate = (): unknown => undefined;
+        const [ran] = await Promise.all([
+          stage.plugin(['restore', restoring.snapshot, ...consent], {
+            meanwhile: (child) => void (terminate = () => child.kill('SIGTERM')),
+          }),
+          // Without the data that it has built, cp3 fails in the exchange.
+          untilBegun(stage, 'stop-control-plane.cp3.stop').then(() => {
+            terminate();
+            return stage.shell(
+              'cp3',
+              'rm -r /var/lib/etcd-kubectl-etcd/*/kubectl-etcd-new || rm -r /var/lib/etcd/.kubectl-etcd/*/kubectl-etcd-new',
+            );
+          }),
+        ]);
+        expect(expectCode(ran, 6).stderr).toContain('has not stopped it');
+        for (const endMs = Date.now() + caseMs / 2; Date.now() < endMs && (await restoring.openOperation()) !== '';) {
+          await sleep(2_000);
+        }
+        await restoring.expectWell();
+        expect(await restoring.laterIsThere()).toBe(true);
+      },
+      caseMs,
+    );
+
+    testAll(
       "restores through the plugin's connections when the port is closed between the nodes",
       async () => {
         const ran = await withRule('to 10.99.0.8/29 ipproto tcp sport 2378 blackhole', () =>
@@ -97,6 +133,9 @@ describe('restore', () => {
       await restoring.expectRestored(ran);
       const report = JSON.parse(ran.stdout) as Report;
       expect(report.etcdDownMs).toBeLessThan(report.apiServerDownMs);
+      expect(await stage.kubectl('-n', 'kube-system', 'get', 'configmap', 'kubeadm-config', '-o', 'yaml')).toMatch(
+        /initial-cluster-state\W+(?:value: )?existing/,
+      );
       const kept = await stage.plugin(['kept', 'list']);
       for (const node of restoring.nodes) {
         expect(kept.stdout).toMatch(new RegExp(`^${node} +${report.operation} +old data`, 'm'));

@@ -87,6 +87,10 @@ export function planWithoutDeadNodes(
     if (canaryStep !== undefined && deadNodes.includes(canaryStep.node) && startStep.apiServer !== undefined) {
       addStep('start-control-plane', apiServerNode, { kind: 'canary', apiServer: startStep.apiServer });
     }
+    for (const { node, does } of allSteps(plan)) {
+      if (does.kind !== 'record-settings' || !deadNodes.includes(node) || startStep.apiServer === undefined) continue;
+      addStep('record', apiServerNode, { ...does, apiServer: startStep.apiServer });
+    }
   }
 
   for (const { node, does: step } of allSteps(plan)) {

@@ -21,6 +21,7 @@ import {
   renderPhaseTable,
   stopGracePeriodSeconds,
   withOperationStashPath,
+  withGuardRecorded,
 } from '../../operation/plan-parts.ts';
 import type { Draft, RunContext } from '../../operation/propose.ts';
 import { joinWithNewlines } from '../../report/text.ts';
@@ -208,7 +209,7 @@ export function planAddressCorrection(input: CorrectionInput): Plan {
               ]),
             ]),
       ];
-  return {
+  const plan: Plan = {
     ...planHeader('config-repair', `correct etcd's addresses on ${node}`, input),
     nodes: nodeStates.flatMap((state) => (state.fencedBy === undefined ? [state.node] : [])).sort(),
     ...(hasQuorumNow(input.view, nodeStates) ? {} : { beganWithoutQuorum: true }),
@@ -217,6 +218,7 @@ export function planAddressCorrection(input: CorrectionInput): Plan {
       ? [{ what: `etcd on ${node} needs another repair before it can run`, next: advise`$ kubectl etcd doctor --fix` }]
       : [],
   };
+  return withGuardRecorded(plan, nodeStates);
 }
 
 function assertCorrectable({ targetState, nodeStates, fault }: CorrectionInput, why: string | undefined): void {

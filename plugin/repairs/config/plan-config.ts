@@ -7,6 +7,7 @@ import { endpointsOf, votersServingAssumptions } from '../../operation/assumptio
 import {
   stopGracePeriodSeconds,
   createPhase,
+  recordSettingsPhase,
   operationDirectories,
   withOperationStashPath,
   planHeader,
@@ -61,7 +62,12 @@ export function planConfigChange(input: ConfigPlanInput): ConfigPlan {
       'clear the NOSPACE alarm',
       disarmingMembers.map(({ node }) => ({ node, does: { kind: 'disarm' } })),
     ),
-    recordSettingsPhase(changes, members),
+    // Record the settings even if all members already have them, since someone may have edited only the manifests.
+    recordSettingsPhase(
+      { ...changes },
+      `kubectl etcd ${configSetArguments(changes).join(' ')}`,
+      members.map(({ nodeState }) => nodeState),
+    ),
   ];
   const plan: Plan = {
     ...planHeader('config-set', configSetArguments(changes).slice(1).join(' '), origin),
@@ -124,25 +130,6 @@ function restartPhase(
     otherMembers.map(({ member }) => member),
   );
   return { ...phase, assumes: [...servingAssumptions, { node, assumes: { that: 'configuration', files } }] };
-}
-
-/**
- * The phase that records the settings in kubeadm-config. It runs even if all members already have them, since someone
- * may have edited only the manifests.
- */
-function recordSettingsPhase(changes: SettingChanges, members: readonly MemberToConfigure[]): Phase {
-  const retryCommand = `kubectl etcd ${configSetArguments(changes).join(' ')}`;
-  const steps = members.flatMap(({ node, nodeState: { etcd, apiServer } }) =>
-    etcd?.host === 'static-pod' && apiServer !== undefined
-      ? [
-          {
-            node,
-            does: { kind: 'record-settings', apiServer, etcdFlags: { ...changes }, again: retryCommand } as const,
-          },
-        ]
-      : [],
-  );
-  return createPhase('record', 'update kubeadm-config, so that upgrades keep the settings', steps.slice(0, 1));
 }
 
 function overwriteRiskFollowUps(changedMembers: readonly MemberToConfigure[]): NonNullable<Plan['aftermath']> {

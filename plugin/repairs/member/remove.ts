@@ -4,6 +4,7 @@ import type { Plan } from '../../../core/cluster/operation/plan.ts';
 import { installerRefusal } from '../../distributions/hand-over.ts';
 import { nodeOfMemberId } from '../../distributions/servers.ts';
 import { renderPhaseTable } from '../../operation/plan-parts.ts';
+import { withGuardRecorded } from '../../operation/plan-parts.ts';
 import { type Propose, defineRepair, type RepairSources, type Draft } from '../../operation/propose.ts';
 import { clusterApiPauseAdvice, findClusterApiOwner } from '../cluster-api.ts';
 import { connectToInspect, newPlanOrigin } from '../drafts.ts';
@@ -29,7 +30,12 @@ async function draftRemove(request: RemoveRequest, sources: RepairSources): Prom
   const refusal = installerRefusal({ does: 'remove', node }, { connection, nodeStates });
   if (refusal !== undefined) return refusal;
   const checkResult = checkRemove(member, cluster);
-  const plan = planRemove(member, { checkResult, inspection: cluster, ...newPlanOrigin('member-remove', connection) });
+  const removal = planRemove(member, {
+    checkResult,
+    inspection: cluster,
+    ...newPlanOrigin('member-remove', connection),
+  });
+  const plan = withGuardRecorded(removal, cluster.nodeStates);
   const lines = joinAdvice(
     [
       planLines(plan, checkResult),

@@ -4,7 +4,7 @@ import { commonMarks } from '../../../core/data/kubernetes/node.ts';
 import { stagedManifestsFolder } from '../../../core/cluster/operation/paths.ts';
 import type { ApiServerEndpoint, Phase, Plan, Step, StepOfKind } from '../../../core/cluster/operation/plan.ts';
 import { type Workload, isEtcd } from '../../../core/cluster/operation/workload.ts';
-import { createPhase } from '../../operation/plan-parts.ts';
+import { withGuardRecorded, createPhase } from '../../operation/plan-parts.ts';
 import { newCaFollowUp, publishPhase } from '../restore/new-control-plane.ts';
 import { planRestore, type RestorePlanInput } from '../restore/plan-restore.ts';
 import { stepsOnEachNode, workloadsWithStashPaths } from '../restore/restorable-node.ts';
@@ -41,7 +41,7 @@ export function planRebuild(input: RebuildPlanInput): Plan {
     .map(({ id, name, peerUrls }) => ({ node: name || id, id, name, peerUrls: [...peerUrls] }));
   const restorePlan = planRestore({ ...input, formerMembers });
   // Don't stop units that haven't started yet, because a rollback would then start them.
-  const skippedPhases = ['stop-control-plane', 'start-api-server', 'start-control-plane'];
+  const skippedPhases = ['stop-control-plane', 'start-api-server', 'start-control-plane', 'record'];
   // Usually there is no etcd to stop. It is already running only on machines that an earlier version of this tool has
   // set up.
   if (!input.nodes.some(({ places }) => places.hasMember)) skippedPhases.push('stop-etcd');
@@ -52,7 +52,7 @@ export function planRebuild(input: RebuildPlanInput): Plan {
     return isFirstMutatingPhase ? { ...phase, assumes: [...stopAssumptions, ...(phase.assumes ?? [])] } : phase;
   };
   const sortedMachines = machines.toSorted((a, b) => (a.name < b.name ? -1 : 1));
-  return {
+  const plan: Plan = {
     ...restorePlan,
     title: `rebuild ${cluster.name} from ${posix.basename(snapshot.file)}`,
     isRebuild: true,
@@ -69,6 +69,13 @@ export function planRebuild(input: RebuildPlanInput): Plan {
       ...controlPlanePhases(sortedMachines, input),
     ],
   };
+  // The nodes were inspected before they had an API server.
+  const nodeStates = input.nodes.flatMap(({ name, nodeState }) =>
+    sortedMachines.flatMap((machine) =>
+      machine.name === name ? { ...nodeState, apiServer: apiServerOf(machine, input.oldNode) } : [],
+    ),
+  );
+  return withGuardRecorded(plan, nodeStates);
 }
 
 /** Writes etcd's manifests first, outside the kubelet's folder, so that the `rehearse` step can try editing them. */

@@ -24,6 +24,7 @@ import {
   type PhaseSteps,
   planHeader,
   type PlanOrigin,
+  withGuardRecorded,
 } from '../../operation/plan-parts.ts';
 import { shouldJoinAsLearner } from '../member/by-version.ts';
 import { fileChangeDryRunStep, buildRejoinPhases, type RejoinPlanInput } from '../member/plan-rejoin.ts';
@@ -77,7 +78,7 @@ export function planRecover(input: RecoverPlanInput): Plan {
     ...controlPlaneStartPhases(id, [survivor.nodeState, ...apiServerNodes], { ...scaleDown, releasesLeases }),
     ...rejoinPhases(input),
   ];
-  return {
+  const plan: Plan = {
     ...planHeader('recover', `recover from ${survivor.name}`, input),
     nodes: [...nodes.map(({ name }) => name), ...apiServerNodes.map(({ node }) => node)].sort(),
     ...(nodesToFence(leftOut).length === 0 ? {} : { leftOut: nodesToFence(leftOut) }),
@@ -91,6 +92,7 @@ export function planRecover(input: RecoverPlanInput): Plan {
       ...excludedMachineAdvice(apiServerNodes, scaleDown),
     ],
   };
+  return withGuardRecorded(plan, [survivor.nodeState]);
 }
 
 /**

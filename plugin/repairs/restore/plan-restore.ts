@@ -26,6 +26,7 @@ import {
   type PhaseSteps,
   planHeader,
   type PlanOrigin,
+  withGuardRecorded,
 } from '../../operation/plan-parts.ts';
 import { excludedMachineAdvice, controlPlaneStartPhases, type ClusterScaleDown } from './api-server-nodes.ts';
 import { type ExcludedNode, leftOutFollowUp, nodesToFence } from './node-selection.ts';
@@ -123,7 +124,7 @@ export function planRestore(input: RestorePlanInput): Plan {
     ...(input.publication === undefined ? [] : [publishPhase(input.publication)]),
   ];
   const clusterNode = nodeAtUrls(input.uploadNode, nodes.find(({ name }) => name === input.uploadNode)?.etcd.peerUrls);
-  return {
+  const plan: Plan = {
     ...planHeader('restore', `restore ${posix.basename(snapshot.file)}`, input),
     nodes: allNodeStates.map(({ node }) => node).sort(),
     ...(nodesToFence(input.leftOut).length === 0 ? {} : { leftOut: nodesToFence(input.leftOut) }),
@@ -139,6 +140,7 @@ export function planRestore(input: RestorePlanInput): Plan {
       ...unitFollowUps(nodes),
     ],
   };
+  return withGuardRecorded(plan, allNodeStates);
 }
 
 /**

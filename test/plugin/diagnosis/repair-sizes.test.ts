@@ -394,6 +394,7 @@ test.each([
         'initial-cluster-state': 'existing',
       },
     },
+    { kind: 'record-settings' },
   ]);
 });
 

@@ -71,6 +71,7 @@ describe.each(['cp1', 'cp2', 'cp3'])('continuing a restore without the dead node
     expect(check.does.identity.members.map(({ name }) => name)).toEqual(living);
     expect(stepsIn(plan, 'start-api-server')).toEqual([`${first} start`]);
     expect(stepsIn(plan, 'start-control-plane')).toContain(`${first} canary`);
+    expect(stepsIn(plan, 'record')).toEqual([`${first} record-settings`]);
   });
 });
 

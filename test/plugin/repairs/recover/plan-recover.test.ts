@@ -49,6 +49,7 @@ const alone = [
   'check!: cp1 check, cp1 disarm, cp1 write',
   'start-api-server!!: cp1 start(apiserver)',
   'start-control-plane!!: cp1 start(controller-manager scheduler), cp1 canary',
+  'record!!: cp1 record-settings',
 ];
 
 describe('phases', () => {
@@ -90,7 +91,7 @@ describe('phases', () => {
     );
     expect(found[2]).toBe('stop-etcd!: cp1 stop(etcd), cp2 stop(etcd), cp3 stop(etcd)');
     const served = found.indexOf('start-control-plane!!: cp1 start(controller-manager scheduler), cp1 canary');
-    expect(found.slice(served + 1)).toEqual(
+    expect(found.slice(served + 1, -1)).toEqual(
       ['cp2', 'cp3'].flatMap((node) => [
         `stop-${node}!!: ${node} stop${controlPlane}, ${node} stop(etcd)`,
         `set-aside-${node}!!: ${node} set-aside`,

@@ -45,6 +45,7 @@ describe('phases', () => {
       'check!: cp1 check, write',
       'start-api-server!!: cp1 start(apiserver)',
       `start-control-plane!!: cp1 start(controller-manager scheduler), canary; cp2 start${controlPlane}; cp3 start${controlPlane}`,
+      'record!!: cp1 record-settings',
     ]);
   });
 
@@ -69,8 +70,8 @@ describe('phases', () => {
 
   test('restarts kubelets on request', () => {
     const phases = lines(planRestore({ ...factsOf(three), restartKubelets: true }));
-    expect(phases.at(-1)).toBe('restart-kubelets!!: cp1 restart-kubelet; cp2 restart-kubelet; cp3 restart-kubelet');
-    expect(phases).toHaveLength(10);
+    expect(phases.at(-2)).toBe('restart-kubelets!!: cp1 restart-kubelet; cp2 restart-kubelet; cp3 restart-kubelet');
+    expect(phases).toHaveLength(11);
   });
 
   test('restores a single node', () => {
@@ -84,6 +85,7 @@ describe('phases', () => {
       'check!: cp1 check, write',
       'start-api-server!!: cp1 start(apiserver)',
       'start-control-plane!!: cp1 start(controller-manager scheduler), canary',
+      'record!!: cp1 record-settings',
     ]);
   });
 
@@ -114,6 +116,7 @@ describe('phases', () => {
       'check!: cp1 check, write',
       'start-api-server!!: cp1 start(apiserver)',
       `start-control-plane!!: cp1 start(controller-manager scheduler), canary; cp2 start${controlPlane}`,
+      'record!!: cp1 record-settings',
     ]);
     expect(plan).toMatchObject({ nodes: ['cp1', 'cp2'], leftOut });
     expect(stepsOf(plan, 'fence')[0]?.does).toEqual({ kind: 'fence', nodes: ['cp3'], by: 'anna@laptop' });
@@ -246,7 +249,7 @@ describe('step contents', () => {
   test("without a revision bump, restarts kubelets and expects the snapshot's own revision", () => {
     const unbumped = planRestore(factsOf(three, { bump: undefined }));
     // Kubelets would miss changes that reuse a revision they have already seen.
-    expect(lines(planRestore({ ...factsOf(three, { bump: undefined }), restartKubelets: undefined })).at(-1)).toMatch(
+    expect(lines(planRestore({ ...factsOf(three, { bump: undefined }), restartKubelets: undefined })).at(-2)).toMatch(
       /^restart-kubelets/,
     );
     for (const { does } of stepsOf(unbumped, 'build')) expect(does).not.toHaveProperty('bumpRevision');
