@@ -8,6 +8,7 @@ import { omitUndefined } from '../../core/base/encoding/defined.ts';
 import { findUnmountedFstabEntry } from '../../core/base/files/mount-table.ts';
 import { openFile, type RandomAccessSource } from '../../core/base/files/source.ts';
 import { findClusterOrigin, kubeSystemKey } from '../../core/data/keyspace/cluster-uid.ts';
+import type { NodeState } from '../../core/cluster/operation/messages.ts';
 import { findRecoverySource } from '../../core/cluster/operation/plan.ts';
 import type { EtcdSetup } from '../../core/base/protocol/messages.ts';
 import { type MemberDataCopy, type NodeData, defaultDataDir } from '../../core/base/protocol/node-data.ts';
@@ -395,6 +396,15 @@ async function compareWithLog(
 ): Promise<number | undefined> {
   const { length } = await findAlteredValues(await openDatabase(source), await readMemberWalFolder(files), signal);
   return length === 0 ? undefined : length;
+}
+
+/** Describes the data of a member that a fence keeps stopped. `inspectMemberData` finds no etcd on such a node. */
+export async function inspectFencedCopy(
+  { etcd, raft }: NodeState,
+  root: HostFilesystem,
+): Promise<MemberDataCopy | undefined> {
+  if (etcd === undefined || raft === undefined) return undefined;
+  return await inspectDataCopy(posix.join(etcd.dataDir, 'member'), await resolveMemberPaths(etcd, root), false);
 }
 
 const uidTimeoutMs = 2_000;

@@ -37,6 +37,7 @@ import {
 } from '../inspect/cluster-identifiers.ts';
 import { findDetachedData } from '../inspect/detached-data.ts';
 import { etcdEvenIfHeld } from '../inspect/held-etcd.ts';
+import { inspectFencedCopy } from '../inspect/inspect-data.ts';
 import {
   findEtcdIncludingStopped,
   findEtcdSetup,
@@ -233,7 +234,7 @@ export class NodeOperationService implements NodeOperationContext {
       enrolled: fences.isEnrolled(),
       snapshots: await listSafetySnapshots(this),
       succeeded: await listClusterReplacements(this),
-      ...(fence === undefined ? {} : { fencedBy: fence.operation }),
+      ...(fence && { fencedBy: fence.operation, fencedCopy: await inspectFencedCopy(nodeState, this.root) }),
       ...omitUndefined({
         inPod,
         installedAt,

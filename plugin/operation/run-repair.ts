@@ -60,7 +60,14 @@ export async function runRepair<Request>(
   const isDryRun = flags.dryRun === true;
   await using resources = new AsyncDisposableStack();
   const { allowDataLoss, lostDisk, trustPeerUrl, yes: isUnattended } = flags;
-  const consent = { allowDataLoss, lostDisk, trustPeerUrl, isUnattended, ...input.consent };
+  const consent = {
+    allowDataLoss,
+    lostDisk,
+    trustPeerUrl,
+    isUnattended,
+    hasAcceptedLoss: input.loses !== undefined,
+    ...input.consent,
+  };
   const open = once(input.open);
   const requestProposal = async <ProposerRequest>(
     proposer: Propose<ProposerRequest>,

@@ -12,7 +12,7 @@ import type { EffectKind } from './effects.ts';
  * | `refuse` | is refused | doesn't run it |
  * | `consent` | needs --allow-data-loss | doesn't run it |
  * | `doubt` | warns; with --yes, see `Doubt` | doesn't run it, because only a person can tell whether it is right |
- * | `warn` | warns | runs it, but with `loses` only if it may lose data |
+ * | `warn` | warns; with --yes, `isProven` needs --allow-data-loss | runs it, but with `loses` only if it may lose data |
  */
 export type Objection =
   | { readonly level: 'refuse'; readonly failure: Failure }
@@ -20,6 +20,8 @@ export type Objection =
       readonly warning: string;
       /** A phrase that describes the acknowledged writes that will or may be lost. */
       readonly loses?: string;
+      /** Set if we have seen the writes in `loses`, and don't merely lack the means to rule them out. */
+      readonly isProven?: boolean;
       /** Set if `warning` says no more than `loses`. */
       readonly isOnlyLoss?: true;
       /** The copy of the data that contains the writes in `loses`. */

@@ -9,21 +9,25 @@ import {
 } from '../../core/cluster/view/hazards.ts';
 import { memberGroupOfNode } from '../../core/cluster/view/view.ts';
 import { quotedCommand } from '../../core/base/text/shell.ts';
+import { findFencedWrites } from './fenced-writes.ts';
 import { type Guard, type GuardContext, isRestore } from './guard.ts';
 
-function lossWarning(lossDescription: string) {
-  return { level: 'warn', warning: `this loses ${lossDescription}`, loses: lossDescription, isOnlyLoss: true } as const;
+function lossWarning({ text, isProven = false }: { readonly text: string; readonly isProven?: boolean }) {
+  return { level: 'warn', warning: `this loses ${text}`, loses: text, isOnlyLoss: true, isProven } as const;
 }
 
 /**
- * Objects if the node has writes that the cluster lacks. If the node has diverged, a warning in the plan is enough. If
+ * Objects if the node has writes that the cluster lacks. If the node has diverged, confirming the plan is enough. If
  * the cluster itself has lost those writes, the user must consent explicitly.
  */
-export const writesKeptByCluster: Guard = ({ node, places, fencedBy }, { view, nodesWithEffect }) => {
+export const writesKeptByCluster: Guard = (state, { view, nodesWithEffect }) => {
+  const { node, places, fencedBy } = state;
+  const fencedWrites = findFencedWrites(state);
+  if (fencedWrites !== undefined) return lossWarning(fencedWrites);
   const group = memberGroupOfNode(nodesWithEffect('change-members')[0] ?? '', view);
   const lostWrites = group && writesMissingFromCluster(node, view, group);
   if (lostWrites !== undefined) {
-    return { ...lossWarning(lostWrites.text), copy: lostWrites.copy, level: lostWrites.isAhead ? 'consent' : 'warn' };
+    return { ...lossWarning(lostWrites), copy: lostWrites.copy, level: lostWrites.isAhead ? 'consent' : 'warn' };
   }
   // Warn if the data couldn't be read. Fenced nodes are exempt, because they are checked against the plan that left
   // them out.
@@ -45,13 +49,15 @@ export const writesKeptBySource: Guard = ({ node: sourceNode }, { nodeStates, vi
   const setAsideCopies = nodeStates.flatMap(
     ({ node, data }) => data?.setAside.map((copy) => ({ ...copy, node })) ?? [],
   );
+  const extraWritesOf = (others: typeof copies) =>
+    others.flatMap((copy) => (copy.newestRevision > 1 ? (findUnreplicatedWrites(copy, [sourceCopy]) ?? []) : []));
   return [
-    ...copies.filter((copy) => !donorNodes.includes(copy.node) || haveDiverged(sourceCopy, copy)),
-    ...setAsideCopies.filter((copy) => mayShareRaftHistory(copy, sourceCopy) || isFromNewerCluster(sourceCopy, copy)),
-  ]
-    .filter(({ newestRevision }) => newestRevision > 1)
-    .flatMap((copy) => findUnreplicatedWrites(copy, [sourceCopy])?.text ?? [])
-    .map(lossWarning);
+    ...extraWritesOf(copies.filter((copy) => !donorNodes.includes(copy.node) || haveDiverged(sourceCopy, copy))),
+    // The plan doesn't touch the folders that somebody has moved aside, so they need no flag.
+    ...extraWritesOf(
+      setAsideCopies.filter((copy) => mayShareRaftHistory(copy, sourceCopy) || isFromNewerCluster(sourceCopy, copy)),
+    ).map(({ text }) => ({ text })),
+  ].map(lossWarning);
 };
 
 /**
@@ -63,7 +69,9 @@ export const dataWasRead: Guard = ({ places }, { nodeStates }) => {
     .filter(({ etcd, noData, fencedBy }) => etcd !== undefined && noData !== undefined && fencedBy === undefined)
     .map(({ node }) => node);
   if (unreadNodes.length === 0 || places?.hasMember === false) return [];
-  return lossWarning(`any writes that are only in data that could not be checked, on ${unreadNodes.join(', ')}`);
+  return lossWarning({
+    text: `any writes that are only in data that could not be checked, on ${unreadNodes.join(', ')}`,
+  });
 };
 
 export const sourceUndamaged: Guard = ({ node, data, damage }, { nodesWithEffect }) => {

@@ -75,8 +75,8 @@ export function objectionsTo(effects: readonly Effect[], cluster: Cluster): Obje
 }
 
 /**
- * The losses that the user accepts. By default, confirming a plan accepts the losses that are reported only as
- * warnings.
+ * The losses that the user accepts. Confirming a plan accepts the losses that are reported only as warnings, but
+ * --yes doesn't accept the proven ones.
  */
 export interface Consent extends DoubtFlags {
   readonly allowDataLoss?: boolean | undefined;
@@ -86,6 +86,8 @@ export interface Consent extends DoubtFlags {
   readonly isAutomatic?: boolean | undefined;
   /** Set with --yes: nobody reads the plan before it runs. */
   readonly isUnattended?: boolean | undefined;
+  /** Set if `doctor` has said that the repair loses writes, and the user has accepted that. */
+  readonly hasAcceptedLoss?: boolean | undefined;
   /** The IDs of the etcd clusters whose data the user has given up before. */
   readonly abandonedClusterIds?: readonly string[];
 }
@@ -95,7 +97,7 @@ export function reviewEffects(effects: readonly Effect[], cluster: Cluster, cons
   const objections = objectionsTo(effects, cluster);
   const refusals = objections.flatMap((objection) => {
     if (objection.level === 'refuse') return objection.failure;
-    const { level, loses: lossDescription, copy } = objection;
+    const { level, loses: lossDescription, copy, isProven = false } = objection;
     if (
       lossDescription === undefined ||
       (consent.allowDataLoss === true && !(level === 'consent' && consent.isAutomatic === true)) ||
@@ -103,12 +105,13 @@ export function reviewEffects(effects: readonly Effect[], cluster: Cluster, cons
     ) {
       return [];
     }
-    if (level !== 'consent' && consent.isStrict !== true) return [];
+    const isUnread = isProven && consent.isUnattended === true && consent.hasAcceptedLoss !== true;
+    if (level !== 'consent' && consent.isStrict !== true && !isUnread) return [];
     return refusalFailure({
       reason: 'would-lose-writes',
       node: copy?.node,
-      what: `continuing without this node's data would lose ${lossDescription}`,
-      why: copy && 'the running members may have started on empty or old disks',
+      what: `${copy === undefined ? 'continuing' : "continuing without this node's data"} would lose ${lossDescription}`,
+      why: level === 'consent' ? 'the running members may have started on empty or old disks' : undefined,
       next: advise`${nothingTouched}; to see how to keep those writes: $ kubectl etcd doctor\nto accept losing them, add ${offeredFlags(['--allow-data-loss'])}`,
       overrule: { when: 'if you accept losing those writes', flags: ['--allow-data-loss'] },
     });

@@ -64,7 +64,9 @@ testAll(
     done(await recovering.plugin('recover', '--dead', 'cp1,cp3', ...consent));
     await off.undo();
     for (const node of ['cp1', 'cp3']) await recovering.untilFenced(node);
-    for (const node of ['cp1', 'cp3']) done(await recovering.plugin('member', 'rejoin', node, ...consent));
+    for (const node of ['cp1', 'cp3']) {
+      done(await recovering.plugin('member', 'rejoin', node, '--allow-data-loss', ...consent));
+    }
     await recovering.expectWhole();
   },
   caseMs,

@@ -10,7 +10,7 @@ import { consent, recoverCaseMs as caseMs, Recovering } from './recovering.ts';
 import { untilBegun } from './restoring.ts';
 import type { Stage } from './stage.ts';
 import { expectWholeCluster } from './whole-cluster.ts';
-import { done } from '../support/local/expect-code.ts';
+import { done, expectCode } from '../support/local/expect-code.ts';
 import { expectInTime } from '../support/local/time-limits.ts';
 
 const dead = ['--dead', 'cp2', '--dead', 'cp3'];
@@ -50,17 +50,14 @@ describe('recover', () => {
       process.stderr.write(`    plugged in again: etcd of both stopped after ${Date.now() - begunMs} ms\n`);
       expectInTime(Date.now() - begunMs, 13_000);
       expect(await keysOn(stage, 'cp1', '/window')).toEqual([]);
-      let told = '';
       for (const node of ['cp2', 'cp3']) {
         await recovering.untilFenced(node);
-        const ran = done(await recovering.plugin('member', 'rejoin', node, ...consent));
-        told += ran.stdout + ran.stderr;
+        const refused = expectCode(await recovering.plugin('member', 'rejoin', node, ...consent), 5);
+        expect(refused.stderr).toContain(`would lose the writes that only ${node} has`);
+        done(await recovering.plugin('member', 'rejoin', node, '--allow-data-loss', ...consent));
       }
       await recovering.expectWhole();
       await expectWholeCluster({ lab: stage.lab, run: stage.plugin });
-      const lost = /cp[23] has up to (\d+) entries of the old cluster's log that the new one lacks/;
-      expect(told).toMatch(lost);
-      expect(Number(lost.exec(told)?.[1])).toBeGreaterThan(20);
       expect(await keysOn(stage, 'cp3', '/kept')).toEqual(['/kept/1']);
     },
     caseMs,

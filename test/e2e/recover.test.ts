@@ -62,7 +62,8 @@ describe('recover', () => {
         await untilEtcd(stage, node, 'gone');
       }
       for (const node of ['cp2', 'cp3']) {
-        const rejoined = done(await recovering.plugin('member', 'rejoin', node, ...consent));
+        // Until their agents stopped them, the two had a quorum, and their API servers could write.
+        const rejoined = done(await recovering.plugin('member', 'rejoin', node, '--allow-data-loss', ...consent));
         expect(rejoined.stderr).not.toContain('could not be checked');
       }
       await recovering.expectWhole();

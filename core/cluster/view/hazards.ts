@@ -67,6 +67,8 @@ export interface UnreplicatedWrites {
    * the cluster.
    */
   readonly isAhead: boolean;
+  /** False if the files don't show enough to tell whether these writes exist. */
+  readonly isProven: boolean;
   /** A description of the writes, for use in messages. */
   readonly text: string;
 }
@@ -90,7 +92,7 @@ export function findUnreplicatedWrites(
   if (newestCopy === undefined || keptCopies.some(hasAllWrites)) return undefined;
   const { node, folder, newestRevision, members = [] } = copy;
   if (copy.revision === undefined && (copy.lastEntry?.index ?? 0) === 0) {
-    return { copy, isAhead: false, text: `any writes that only the unreadable files on ${node} have` };
+    return { copy, isAhead: false, isProven: false, text: `any writes that only the unreadable files on ${node} have` };
   }
   // If the member ran alone, its extra writes were never part of the cluster. If it needed other members for quorum,
   // they must have acknowledged those writes too.
@@ -108,6 +110,7 @@ export function findUnreplicatedWrites(
   return {
     copy,
     isAhead,
+    isProven: isAhead || isMissing || (ranAlone && index > (copy.log?.forcedAt ?? 0)),
     text: `the writes that only ${node} has (${folder} is at ${describeRevision(copy)}, and ${newestCopy.node} at ${describeRevision(newestCopy).replace('revision ', '')})`,
   };
 }

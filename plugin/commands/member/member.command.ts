@@ -23,7 +23,7 @@ const memberFlags = {
   '--drop-cluster <id>': multiValueFlag(
     'Discard the etcd cluster with this ID, so that its nodes can join a smaller one',
   ),
-  '--allow-data-loss': "Set the node's data aside even if it has writes that the cluster has lost",
+  '--allow-data-loss': "Set the node's data aside even if it has writes that the cluster lacks",
   ...dryRunFlag,
   ...outputFlag('json or yaml'),
 } as const;

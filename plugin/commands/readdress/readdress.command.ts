@@ -1,6 +1,13 @@
 import { defineCommand, runRepair } from '../../command-line/command.ts';
 import { operationExitCodes } from '../../command-line/exits.ts';
-import { consentFlags, deadNodesFlag, dryRunFlag, outputFlag, lostDiskFlag } from '../../command-line/flags.ts';
+import {
+  allowDataLossFlag,
+  consentFlags,
+  deadNodesFlag,
+  dryRunFlag,
+  outputFlag,
+  lostDiskFlag,
+} from '../../command-line/flags.ts';
 
 export const readdress = defineCommand({
   name: 'readdress',
@@ -14,6 +21,7 @@ The machines must already have their new addresses. Without arguments, each node
   },
   flags: {
     ...consentFlags,
+    ...allowDataLossFlag,
     ...lostDiskFlag,
     ...deadNodesFlag('Nodes that are powered off for good'),
     '--ignore-snapshots': "Without quorum, use the members' data even if a backup is newer",

@@ -1,4 +1,5 @@
 import {
+  allowDataLossFlag,
   consentFlags,
   deadNodesFlag,
   dryRunFlag,
@@ -12,6 +13,7 @@ import {
 
 export const recoverFlags = {
   ...consentFlags,
+  ...allowDataLossFlag,
   ...lostDiskFlag,
   ...trustPeerUrlFlag,
   ...sourceNodeFlag('Use the member on this node; default: the most up-to-date one'),

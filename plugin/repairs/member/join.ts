@@ -1,15 +1,18 @@
 /** The repairs that give a node a new member, with data from its peers: rejoin, add and replace. */
 import { joinAdvice } from '../../../core/base/errors/advice.ts';
-import { wrongUsage } from '../../../core/base/errors/failure.ts';
+import { Failure, wrongUsage } from '../../../core/base/errors/failure.ts';
+import { type Cluster, withStates } from '../../cluster/cluster.ts';
 import { findHashDifferences, findRevisionDifferences } from '../../cluster/data-differences.ts';
 import { healthFacts, inspect, quickConnectMs } from '../../cluster/inspect.ts';
 import { getNodeByName, type ClusterConnection } from '../../connect/agent/connection.ts';
 import { installerRefusal } from '../../distributions/hand-over.ts';
+import { withGuardRecorded } from '../../operation/plan-parts.ts';
 import { type Propose, defineRepair, type RepairSources, type Draft } from '../../operation/propose.ts';
+import { fetchOperation } from '../../operation/session.ts';
+import { findFencedWrites } from '../../safety/fenced-writes.ts';
 import { clusterApiPauseAdvice, findClusterApiOwner } from '../cluster-api.ts';
 import { connectToInspect, newPlanOrigin } from '../drafts.ts';
 import { checkRejoin, abandonedClusterIds } from './check-rejoin.ts';
-import { checkDivergedWrites } from './diverged-writes.ts';
 import { inspectJoiningNode, notReachedRefusal } from './inspect-joining-node.ts';
 import { draftKubeadmJoin, needsKubeadmJoin, reinstalledNodeAdvice } from './kubeadm-join.ts';
 import { inspectMembers } from './membership.ts';
@@ -110,34 +113,52 @@ async function draftJoin(joinKind: JoinKind, request: ReplaceRequest, sources: R
     abandonedClusterIds: abandonedClusterIds(checkResult.membership, inspection),
   };
   const nodeState = nodeStates.find((state) => state.node === node);
-  const divergenceWarnings =
-    joinKind === 'add' ? [] : await checkDivergedWrites(connection, nodeState, { consent, signal });
+  const cluster = await withFencingPlan(joiningNode.inspection, { node, connection, signal });
+  const divergenceWarnings = cluster.nodeStates
+    .flatMap((state) => findFencedWrites(state) ?? [])
+    .flatMap(({ text, isProven }) => (isProven ? `the cluster lacks ${text}; they stay in the old data` : []));
   const mayHaveStaleCache =
     nodeState?.status !== undefined && controlPlaneKeepsServing(checkResult, joiningNode.inspection);
   const hasDifferentData = mayHaveStaleCache && (await membersDiffer(connection, sources));
 
   // Build and describe the plan.
   const origin = newPlanOrigin(joinSpec.kind, connection);
-  const plan = planJoin(joinSpec, {
+  const joinPlan = planJoin(joinSpec, {
     ...origin,
     checkResult,
     inspection: joiningNode.inspection,
     divergenceWarnings,
     hasDifferentData,
   });
+  const plan = withGuardRecorded(joinPlan, cluster.nodeStates);
   const lines = formatJoinPlan(plan, joinSpec, checkResult);
   const { fetch: caKeyCopy } = joiningNode.setup;
   return {
     is: 'operation',
     connection,
     plan,
-    cluster: joiningNode.inspection,
+    cluster,
     consent,
     lines: joinAdvice([lines, clusterApiPauseAdvice(await findClusterApiOwner(connection, nodeStates, signal))], ''),
-    losses: divergenceWarnings,
     warning: caKeyCopy && `This copies the private key of etcd's CA from ${caKeyCopy.from} to ${node}.`,
     replan: () => draftJoin(joinKind, request, sources),
   };
+}
+
+/** Looks up the plan that has fenced the node, which the safety review compares the node's data with. */
+async function withFencingPlan(
+  cluster: Cluster,
+  {
+    node,
+    connection,
+    signal,
+  }: { readonly node: string; readonly connection: ClusterConnection; readonly signal: AbortSignal },
+): Promise<Cluster> {
+  const state = cluster.nodeStates.find((candidate) => candidate.node === node);
+  if (state?.fencedBy === undefined) return cluster;
+  const replies = await fetchOperation(connection, state.fencedBy, signal);
+  const [operation] = [...replies.values()].flatMap((reply) => (reply instanceof Failure ? [] : reply));
+  return withStates(cluster, [{ ...state, fencingPlan: operation?.plan ?? null }]);
 }
 
 /** The IDs of the replaced node's members, if they leave before the new member joins. */

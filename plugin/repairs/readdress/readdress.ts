@@ -112,7 +112,7 @@ async function draftReaddress(request: ReaddressRequest, planningContext: Planni
     connection,
     plan,
     cluster: moveInspection.inspection,
-    // `readdress` has no --allow-data-loss flag, so confirming the plan also accepts any data loss from a recovery.
+    // Confirming the plan accepts what a recovery may lose, as with `recover`.
     consent: { isStrict: false },
     losses: moveInspection.recovery === undefined ? [] : uncomparedData(moveInspection.recovery).losses,
     lines: [planLines(plan, moveInspection), ...formatWorkerChanges(workerChanges)].join('\n'),

@@ -68,7 +68,7 @@ export interface RestoreRequest extends SnapshotSourceFlags {
 
 /**
  * The consent for repairs that create a new cluster. By requesting such a repair, the user accepts the losses that its
- * plan lists, so there is no --allow-data-loss flag.
+ * plan lists. Only writes that another node is proven to have need a flag, with --yes.
  */
 export const newClusterConsent: Consent = { isStrict: false };
 

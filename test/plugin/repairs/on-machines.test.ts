@@ -217,7 +217,9 @@ describe.each<[repair: string, run: () => Promise<string>, usual: Given, refusal
     "doctor's rejoin",
     dryRun(proposeRejoin, { node: 'cp3' }, { isStrict: true }),
     { cluster: inspectionOf({ standings: { cp3: 'unlisted' } }) },
-    { 'a fenced node may have writes that the cluster lacks': [fenced, 'may have writes'] },
+    {
+      'a fenced node may have writes that the cluster lacks': [fenced, 'any writes that only the old data on cp3 has'],
+    },
   ],
   [
     'rebuild --yes',

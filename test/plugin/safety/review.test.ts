@@ -251,6 +251,28 @@ describe('the review', () => {
     } else expect(review()).toHaveLength(1);
   });
 
+  const recovering = expectedEffects({ 'recover-from': ['cp1'] });
+  const behind = clusterOf([down(0), down(1, {}, copy(1, { 2: 130 })), down(2)]);
+  const wentOnAlone = clusterOf([
+    up(0),
+    up(1),
+    down(2, {}, { ...copy(2, { 2: 50 }), clusterId: 'beef', members: members.slice(2) }),
+  ]);
+
+  test.each<[what: string, isRefused: boolean, cluster: Cluster, consent: Consent, effects: typeof recovering]>([
+    ["a recovery that loses another member's writes", true, behind, {}, recovering],
+    ['that recovery with --allow-data-loss', false, behind, { allowDataLoss: true }, recovering],
+    ['that recovery, if doctor has announced the loss', false, behind, { hasAcceptedLoss: true }, recovering],
+    ['that recovery, if a person confirms it after all', false, behind, { isUnattended: false }, recovering],
+    ['a recovery among equal members', false, clusterOf([down(0), down(1), down(2)]), {}, recovering],
+    ['the rejoin of a member that took writes on its own', true, wentOnAlone, {}, discarding],
+    ['a rejoin beside data that could not be checked', false, unchecked, {}, discarding],
+  ])('with --yes, refuses %s: %s', (_, isRefused, cluster, consent, effects) => {
+    const review = () => reviewEffects(effects, cluster, { isUnattended: true, ...consent });
+    if (isRefused) expect(review).toThrow(expect.objectContaining({ reason: 'would-lose-writes', exit: 5 }));
+    else expect(review).not.toThrow();
+  });
+
   test('refuses every change until a left-out node has been fenced', () => {
     const register = { fences: [{ node: 'cp3', operation: 'r-2345' }], formerMembers: [{ id: 'a003', node: 'cp3' }] };
     const cluster = clusterOf([up(0, { members: members.slice(0, 2) }), up(2)]);

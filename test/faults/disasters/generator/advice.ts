@@ -52,6 +52,10 @@ export function adviceIn({ findings }: Report, dead: ReadonlySet<string>): Advis
 
 /** The flag with which a refused restore offers to go on. Empty if it offers none. */
 export function overrideIn(refusal: string): string[] {
+  // The advice is for a terminal. There, confirming the plan accepts a loss, unless the cluster itself has lost writes.
+  if (refusal.includes('to accept losing them') && !refusal.includes('on empty or old disks')) {
+    return ['--allow-data-loss'];
+  }
   return /to restore it.*: (--different-cluster \S+)$/m.exec(refusal)?.[1]?.split(' ') ?? [];
 }
 
