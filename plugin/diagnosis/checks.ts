@@ -4,8 +4,9 @@
 import { factNames, facts, type FactName } from '../../core/api/facts.ts';
 import type { KubernetesHealth, NodeCheckName } from '../../core/base/protocol/kubernetes-health.ts';
 import { listFirstNames } from '../../core/base/text/first-names.ts';
-import { factFailure, reachableNodes, type Cluster } from '../cluster/cluster.ts';
+import type { Cluster } from '../cluster/cluster.ts';
 import { abandonedClusterFailure } from '../cluster/missed-fences.ts';
+import { cutShortChecks, nodesToAskAgain } from './cut-short.ts';
 import { sortBySeverity, type Finding } from './finding.ts';
 import { isRule, partOf, type RuleName, rulesAbout } from './parts.ts';
 import { isControlPlaneHealthy } from './rules/control-plane/broken-components.ts';
@@ -154,6 +155,9 @@ const checkDefinitions: readonly CheckDefinition[] = [
     rules: anyOf('component-down', 'component-starting', 'component-unstable', 'api-server-not-ready', 'endpoint-down'),
     whyUnchecked: (cluster) =>
       whyUnread('controlPlane', cluster) ??
+      cutShortChecks(cluster).flatMap(({ node, component, why }) =>
+        component === undefined ? [] : `${node}: ${component}: ${why}`,
+      )[0] ??
       (isControlPlaneHealthy(cluster) ? undefined : 'not every component was seen running'),
     fact: 'controlPlane',
   },
@@ -247,33 +251,11 @@ export function doesControlPlaneWork(checks: readonly Check[]): boolean {
 /** Whether the cluster may look healthy only because its components started too recently to have failed yet. */
 export function isTooEarlyToTell(cluster: Cluster, findings: readonly Finding[], waitedSeconds = 0): boolean {
   return (
-    findings.every(({ severity }) => severity === 'info') &&
-    (findings.some(({ rule }) => rule === 'kubernetes-starting') ||
+    findings.every(({ severity, rule }) => severity === 'info' || rule === 'check-incomplete') &&
+    (nodesToAskAgain(cluster).length > 0 ||
+      findings.some(({ rule }) => rule === 'kubernetes-starting') ||
       hasUnprovenLeader(cluster) ||
       hasExcusedProblem(cluster, waitedSeconds))
-  );
-}
-
-/**
- * Warns about control-plane and Kubernetes inspections that failed. Otherwise a cluster could pass as healthy just
- * because we couldn't see its fault.
- */
-export function findFailedInspections(cluster: Cluster): Finding[] {
-  return reachableNodes(cluster).flatMap((node) =>
-    (['controlPlane', 'kubernetes'] as const).flatMap((fact): Finding[] => {
-      const failure = factFailure(node, fact);
-      if (failure === undefined) return [];
-      return [
-        {
-          severity: 'warning',
-          rule: 'check-incomplete',
-          what: `doctor could not check ${facts[fact].checks ?? fact} on ${node.name}`,
-          where: [node.name],
-          evidence: [failure.message],
-          commands: [{ on: node.name, note: 'see whether the node is overloaded', run: 'uptime; free -m' }],
-        },
-      ];
-    }),
   );
 }
 

@@ -2,8 +2,9 @@ import type { ExitCode } from '../../core/base/errors/failure.ts';
 import type { Cluster } from '../cluster/cluster.ts';
 import { adaptAdviceToCluster } from './adapt-advice.ts';
 import { sortFindings, traceCauses } from './causes.ts';
-import { doesControlPlaneWork, findFailedInspections, listChecks, type Check } from './checks.ts';
+import { doesControlPlaneWork, listChecks, type Check } from './checks.ts';
 import { copiesFrom } from './copies.ts';
+import { findCutShortChecks } from './cut-short.ts';
 import { withDifferences } from './differences.ts';
 import { withEvidence } from './evidence.ts';
 import { exitCodeOf, type Finding, type Rule, type ReportedFinding } from './finding.ts';
@@ -20,6 +21,7 @@ import { backupProblemsRule, noRecentSnapshotRule, pkiNotSavedRule } from './rul
 import { keysDeletedRule, staleFolderRule } from './rules/better-copy.ts';
 import {
   apiServerEtcdCaRule,
+  caKeyAtRiskRule,
   memberCaMismatchRule,
   certificateTroublesRule,
   sharedKeysLostRule,
@@ -92,7 +94,7 @@ import { noLeaderRule, quorumUnknownRule, noReachableQuorumRule } from './rules/
 import { quorumLostRule } from './rules/quorum-lost.ts';
 import { salvageableRule } from './rules/salvage.ts';
 import { memberDamagedRule, corruptValuesRule, dataHashMismatchRule, revisionsDifferRule } from './rules/same-data.ts';
-import { insecureListenersRule, looseFilePermissionsRule } from './rules/security.ts';
+import { insecureListenersRule, looseFilePermissionsRule, trustsKubernetesCaRule } from './rules/security.ts';
 import { ambiguousClusterRule, accidentalNewClusterRule } from './rules/several-clusters.ts';
 import { clocksDifferRule, slowDiskRule } from './rules/speed.ts';
 import { restoreUnfinishedRule } from './rules/unfinished-restore.ts';
@@ -217,7 +219,9 @@ const rules: readonly Rule[] = [
   kubernetesUncheckedRule,
   objectsUnreadableRule,
   insecureListenersRule,
+  trustsKubernetesCaRule,
   looseFilePermissionsRule,
+  caKeyAtRiskRule,
   staleEtcdServersRule,
   strayManifestCopyRule,
   unreadableManifestRule,
@@ -265,8 +269,7 @@ function applyRules(cluster: Cluster): Finding[] {
   const applicableRules = cluster.apiServerView === undefined ? rules : [notInstalledRule];
   const candidates = applicableRules.flatMap((rule) => rule(cluster));
   const findings = withoutInvalid(candidates, cluster);
-  const looksHealthy = findings.every(({ severity }) => severity === 'info');
-  return looksHealthy ? [...findings, ...findFailedInspections(cluster)] : findings;
+  return [...findings, ...findCutShortChecks(cluster, findings)];
 }
 
 /** Adds root causes, evidence from the nodes and configuration changes, then fits the advice to the cluster. */

@@ -31,6 +31,7 @@ import { mapOldAddressesToNew } from '../repairs/readdress/worker-moves.ts';
 import type { Progress } from '../report/progress.ts';
 import { fetchPublicationReport } from '../workers/publication.ts';
 import { isTooEarlyToTell } from './checks.ts';
+import { nodesToAskAgain } from './cut-short.ts';
 import { diagnose, needsBackupSearch } from './diagnose.ts';
 import { suspectsOf } from './evidence.ts';
 import { mayLeasesRecover, takeoverSeconds } from './rules/kubernetes/leases.ts';
@@ -289,10 +290,11 @@ async function waitForKubernetesToSettle(
     );
   const mayChange = () =>
     mayLeasesRecover(cluster) || isTooEarlyToTell(cluster, diagnose(cluster).diagnosis.findings, waitedSeconds());
-  const factsFor = (node: InspectedNode): FactName[] =>
-    servesKubernetes(node, initialCluster)
-      ? ['kubernetes', ...(node.controlPlane ? ['controlPlane' as const] : [])]
-      : [];
+  const factsFor = (node: InspectedNode): FactName[] => {
+    const controlPlane: FactName[] = node.controlPlane ? ['controlPlane'] : [];
+    if (servesKubernetes(node, initialCluster)) return ['kubernetes', ...controlPlane];
+    return nodesToAskAgain(initialCluster).includes(node.name) ? controlPlane : [];
+  };
   while (hasUncheckedApiServer() || (mayChange() && waitedSeconds() < takeoverSeconds)) {
     progress.wait('waiting for the controllers and kubelets to report');
     if (!hasUncheckedApiServer()) await sleep(recheckDelayMs, undefined, { signal });

@@ -191,7 +191,9 @@ export const rulesByPart = {
   setup: {
     'etcd-without-tls': 'risk',
     'etcd-without-client-certificates': 'risk',
+    'etcd-trusts-kubernetes-ca': 'risk',
     'files-readable': 'risk',
+    'ca-key-at-risk': 'risk',
     'manifest-copy': 'risk',
     'manifest-unreadable': 'risk',
     'disabled-at-boot': 'risk',

@@ -3,7 +3,7 @@
  */
 import { posix } from 'node:path';
 import { type Advice, asAlternative } from '../../../core/base/errors/advice.ts';
-import type { CertificateReport } from '../../../core/base/protocol/inspection.ts';
+import { type CertificateReport, hasPrivateKey } from '../../../core/base/protocol/inspection.ts';
 import { quotedCommand } from '../../../core/base/text/shell.ts';
 import { reachableNodes, type Cluster } from '../../cluster/cluster.ts';
 import {
@@ -173,6 +173,44 @@ export const sharedKeysLostRule: Rule = (cluster) =>
       remedies,
     };
   });
+
+/** Reports that no member has the key of etcd's CA, or that only one has. Needs an answer from every member. */
+export const caKeyAtRiskRule: Rule = ({ members, respondingNodes, nodes }) => {
+  const copies = respondingNodes.flatMap(({ name, details }) =>
+    (details.sharedKeys ?? [])
+      .filter(({ role, fingerprint }) => role === 'etcd-ca' && fingerprint !== undefined)
+      .map((key) => ({ name, key })),
+  );
+  if (copies.length === 0 || copies.length < members.length) return [];
+  const [holder, ...otherHolders] = copies.filter(({ key }) => hasPrivateKey(key));
+  if (holder !== undefined) {
+    if (otherHolders.length > 0 || copies.length === 1) return [];
+    return {
+      severity: 'info',
+      rule: 'ca-key-at-risk',
+      what: `only ${holder.name} has the key of etcd's CA`,
+      where: [holder.name],
+      evidence: ['if that machine is lost, no certificate of etcd can be issued or renewed'],
+      commands: [`keep a copy of ${holder.key.keyFile} somewhere safe`],
+    };
+  }
+  // These are signs that the owner issues certificates elsewhere, and keeps the keys off the nodes on purpose.
+  const reports = nodes.flatMap(({ details }) => (details === undefined ? [] : allCertificates(details)));
+  const kubernetesCas = reports.filter(({ role }) => role === 'kubernetes-ca');
+  const isExternalCa =
+    reports.some(({ role, facts }) => role === 'etcd-ca' && facts?.issuer !== facts?.subject) ||
+    (kubernetesCas.length > 0 && kubernetesCas.every(({ facts }) => facts?.key !== 'matches'));
+  return {
+    severity: isExternalCa ? 'info' : 'warning',
+    rule: 'ca-key-at-risk',
+    what: "no member has the key of etcd's CA, so certs renew and member add cannot issue certificates",
+    where: [],
+    evidence: [],
+    commands: [
+      `put the key back as ${copies[0]?.key.keyFile ?? ''} on one member, from a former member or a recovery bundle`,
+    ],
+  };
+};
 
 function commonFolder(files: readonly string[]): string {
   const contains = (folder: string) => files.every((file) => file.startsWith(`${folder}/`));

@@ -4,10 +4,12 @@ import { parseFlagsToMap } from '../../../agent/config-files/flags.ts';
 import { readMemberConfiguration } from '../../../agent/config-files/options.ts';
 import { HostFilesystem } from '../../../agent/host/fs/root.ts';
 import { findSecurityExposure, unauthenticatedListeners } from '../../../agent/inspect/exposure.ts';
+import { clusterOf } from '../../../plugin/cluster/cluster.ts';
 import { insecureListenersRule, looseFilePermissionsRule } from '../../../plugin/diagnosis/rules/security.ts';
+import { nodeStateOf } from '../repairs/restore/facts.ts';
 import { asText } from '../../support/local/as-text.ts';
 import { temporaryFolder } from '../../support/local/temporary-folder.ts';
-import { inspected } from './inspections.ts';
+import { certificate, certificates, found as findingOf, inspected, rulesIn } from './inspections.ts';
 
 test.each([
   ['--listen-client-urls=http://127.0.0.1:2379', []],
@@ -45,4 +47,77 @@ test('says who can read which files, and how to stop them', () => {
     { what: "every user on cp1 can read etcd's data", commands: [{ run: 'chmod o-rwx /wal' }] },
     { what: "the group staff on cp1 can read etcd's private keys", commands: [{ run: 'chmod go-rwx /a.key' }] },
   ]);
+});
+
+const pki = '/etc/kubernetes/pki/etcd';
+
+test('names the manifest and the right values', () => {
+  const listeners = [{ url: 'https://10.0.0.1:2380', serves: 'peers', lacks: 'certificate' } as const];
+  const cluster = inspected([{ exposure: { listeners, readable: [] } }]);
+  expect(findingOf(cluster, 'etcd-without-client-certificates').commands.join()).toContain(
+    `--peer-client-cert-auth=true --peer-trusted-ca-file=${pki}/ca.crt in /etc/kubernetes/manifests/etcd.yaml`,
+  );
+});
+
+test.each([
+  ['ca.key', true],
+  ['server.key', false],
+])('advises a new CA if everybody could read %s: %s', (name, expected) => {
+  const exposure = { listeners: [], readable: [{ path: `${pki}/${name}`, holds: 'key' as const }] };
+  const ca = { ...certificate('etcd-ca'), keyFile: `${pki}/ca.key` };
+  const { commands } = findingOf(inspected([{ exposure, certificates: certificates(ca) }]), 'files-readable');
+  expect(commands.join().includes("replace etcd's CA")).toBe(expected);
+});
+
+test.each([
+  [['etcd-ca'], []],
+  [['etcd-ca', 'another'], []],
+  [['etcd-ca', 'kubernetes-ca'], ['warning etcd-trusts-kubernetes-ca cp1']],
+  [['kubernetes-ca'], ['info etcd-trusts-kubernetes-ca cp1']],
+])('if etcd trusts %j, reports %j', (fingerprints, expected) => {
+  const cluster = inspected([
+    { certificates: certificates(certificate('etcd-ca', { fingerprints })) },
+    { controlPlane: [certificate('kubernetes-ca')] },
+  ]);
+  expect(rulesIn(cluster).filter((rule) => rule.includes('trusts'))).toEqual(expected);
+});
+
+test.each([
+  ['two members', 2, 'CN=x', []],
+  ['one member', 1, 'CN=x', ['info ca-key-at-risk cp1']],
+  ['no member', 0, 'CN=x', ['warning ca-key-at-risk']],
+  ['no member, and another CA has signed it', 0, 'CN=company', ['info ca-key-at-risk']],
+])("the key of etcd's CA is on %s", (_, holders, issuer, expected) => {
+  const key = { role: 'etcd-ca', certFile: '/ca.crt', keyFile: '/ca.key', fingerprint: 'f' };
+  const nodes = [0, 1, 2].map((at) => ({
+    certificates: certificates(certificate('etcd-ca', { issuer })),
+    sharedKeys: [
+      {
+        ...key,
+        ...(at < holders ? { missing: [], publicKeys: ['a', 'a'] } : { missing: ['/ca.key'], publicKeys: ['a'] }),
+      },
+    ],
+  }));
+  expect(rulesIn(inspected(nodes)).filter((rule) => rule.includes('at-risk'))).toEqual(expected);
+});
+
+test.each([
+  [
+    'differ',
+    ['a', 'b', 'b'],
+    'critical',
+    /configurations differ[^]*cp1: \/enc.yaml[^]*cp2, cp3: \/enc.yaml[^]*keys of all files/,
+  ],
+  ['are the same', ['a', 'a', 'a'], 'warning', /^the API server cannot read/],
+])("reports unreadable Secrets if the nodes' encryption files %s", (_, hashes, severity, text) => {
+  const objects = [{ key: '/registry/secrets/a/b', resource: 'secrets', why: 'no key', lacksKey: true }];
+  const cluster = inspected([], { ofNodes: [{ unreadableObjects: { objects, count: 1, isComplete: true } }] });
+  const encryption = { file: '/enc.yaml', resources: [] };
+  const nodes = cluster.nodes.map((node, at) => ({
+    ...node,
+    state: nodeStateOf(node.name, { encryption, encryptionSha256: hashes[at] }),
+  }));
+  const finding = findingOf(clusterOf({ ...cluster, nodes }), 'objects-unreadable');
+  expect(finding.severity).toBe(severity);
+  expect([finding.what, ...finding.evidence, ...finding.commands].join('\n')).toMatch(text);
 });

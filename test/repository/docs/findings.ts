@@ -147,6 +147,8 @@ export const findingsByTopic: Record<string, Record<string, string>> = {
   Security: {
     'etcd-without-tls': 'etcd listens on the network without TLS.',
     'etcd-without-client-certificates': 'etcd accepts connections from the network without a client certificate.',
+    'etcd-trusts-kubernetes-ca': "etcd accepts certificates from Kubernetes' CA, so any kubelet can read all its data.",
+    'ca-key-at-risk': "No member has the key of etcd's CA, or only one has.",
     'files-readable': "etcd's private keys or data are readable by every user of a node, or by an unexpected group.",
   },
   Manifests: {
@@ -199,7 +201,7 @@ export const findingsByTopic: Record<string, Record<string, string>> = {
     'kubernetes-service': 'The Service through which pods reach the API server is missing, or has no endpoints.',
     'kubeadm-object':
       "One of kubeadm's objects is missing or has changed, so a later join, upgrade or certificate renewal may fail.",
-    'check-incomplete': "A node's control plane couldn't be inspected, so problems may have been missed.",
+    'check-incomplete': 'A check timed out or failed on a node, so problems may have been missed.',
     'role-binding-missing':
       'The administrator, the API server, a controller or the scheduler has lost its permissions.',
     'lease-expired': 'The controller-manager or the scheduler has stopped renewing its leader lease.',
