@@ -67,9 +67,15 @@ type FollowUp = NonNullable<Plan['aftermath']>[number];
 /** What the user has to know about the node afterwards. Undefined if the plan doesn't stop anything there. */
 export function leavingNodeFollowUp({ nodeState, keptControlPlane }: LeavingNode): FollowUp | undefined {
   if (nodeState === undefined) return undefined;
-  const { node, workloads } = nodeState;
+  const { node, workloads, etcd } = nodeState;
   if (keptControlPlane !== undefined) {
-    return { what: `the control plane on ${node} keeps running, and uses the other members` };
+    return {
+      what: `${node} has no member any more, but its control plane keeps running, and uses the other members`,
+      next:
+        etcd?.host === 'systemd'
+          ? advise`delete ${etcd.source} there, or a restore gives the node a member again`
+          : advise`to add a member again: $ ${`kubectl etcd member add ${node}`}`,
+    };
   }
   if (!workloads.some(isControlPlane)) return retiredMachineAdvice(node);
   return {
