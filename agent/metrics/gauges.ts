@@ -24,7 +24,7 @@ export function buildMetricsRegistry(node: string, metrics: NodeMetrics): Regist
   };
   set('agent_info', 'Information about the agent; always 1.', 1, { version: programVersion });
   set('agent_enrolled', 'Whether the agent is enrolled. Otherwise it takes no scheduled backups.', metrics.enrolled);
-  setMemberGauges(set, metrics.member);
+  if (metrics.hasExternalEtcd !== true) setMemberGauges(set, metrics.member);
   setClusterGauges(set, metrics.cluster);
   set('fenced', 'Whether an operation keeps etcd stopped on this node.', metrics.fenced);
   set(
@@ -37,7 +37,7 @@ export function buildMetricsRegistry(node: string, metrics: NodeMetrics): Regist
       missing: metrics.setBack,
     });
   }
-  set('member_damaged', "Whether the member's database failed the page check of a backup.", metrics.damaged);
+  set('member_damaged', "Whether the member's database failed the checks of a backup.", metrics.damaged);
   set('operation_open', 'Whether this node has an unfinished operation.', metrics.operationOpen);
   setVerdictGauges(set, metrics.verdict);
   for (const backup of metrics.backups) setBackupGauges(set, backup);

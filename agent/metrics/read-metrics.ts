@@ -2,6 +2,7 @@ import { isDueForRenewal, watchedAccessFiles } from '../../core/cluster/access/e
 import type { AgentRegistry, CertificateRecord } from '../../core/cluster/access/register.ts';
 import type { BackupState } from '../../core/backups/node-state.ts';
 import { judgeBackups, type BackupVerdict } from '../../core/backups/verdict.ts';
+import { asFailure, Failure } from '../../core/base/errors/failure.ts';
 import type { CertificateRole } from '../../core/base/protocol/inspection.ts';
 import type { MembersReply, MemberStatus, MemberDataRegression } from '../../core/base/protocol/messages.ts';
 import { quorumSize } from '../../core/cluster/view/majority.ts';
@@ -22,6 +23,8 @@ export interface NodeMetrics {
   readonly member:
     | { readonly memberId: string; readonly status: MemberStatus; readonly quotaBytes: number | undefined }
     | undefined;
+  /** Set on a node that runs only an API server, and so has no member that could be down. */
+  readonly hasExternalEtcd?: boolean;
   readonly cluster:
     | {
         readonly voters: number;
@@ -36,7 +39,7 @@ export interface NodeMetrics {
   readonly formerMembersRunning?: number | undefined;
   /** Set if the member restarted with data missing; tells whether any entries were lost. */
   readonly setBack: MemberDataRegression['missing'] | undefined;
-  /** The member's database failed the page check of a backup. */
+  /** The member's database failed the checks of a backup. */
   readonly damaged: boolean;
   readonly operationOpen: boolean;
   readonly backups: readonly ScheduleMetrics[];
@@ -75,17 +78,19 @@ export async function readNodeMetrics({
       .endpoint()
       .then((endpoint) => inspectMembers(endpoint, node))
       .catch(() => undefined),
-    etcd.find().catch(() => undefined),
+    etcd.find().catch((error: unknown) => asFailure(error, { reason: 'etcd-not-found', what: 'cannot find etcd' })),
     store.open().catch(() => undefined),
     readCertificateExpiries(etcd, operations).catch(() => []),
     readBackups().catch(() => undefined),
   ]);
+  const quotaBytes = localEtcd instanceof Failure ? undefined : localEtcd.etcd.quotaBytes;
   const ownStatus = memberList?.members.find(({ id }) => id === memberList.memberId)?.status;
   return {
     member:
       memberList === undefined || ownStatus === undefined
         ? undefined
-        : { memberId: memberList.memberId, status: ownStatus, quotaBytes: localEtcd?.etcd.quotaBytes },
+        : { memberId: memberList.memberId, status: ownStatus, quotaBytes },
+    hasExternalEtcd: localEtcd instanceof Failure && localEtcd.reason === 'etcd-external',
     cluster: memberList === undefined ? undefined : clusterHealthOf(memberList),
     enrolled: operations.dependencies.fences.isEnrolled(),
     fenced: fenceEnforcer.fence !== undefined,

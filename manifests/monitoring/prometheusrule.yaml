@@ -57,7 +57,7 @@ spec:
             severity: critical
           annotations:
             summary: The etcd database on {{ $labels.node }} is damaged
-            description: It cannot be backed up, and etcd may crash when it reads the bad page. kubectl etcd doctor says how to repair it.
+            description: It cannot be backed up, and etcd may crash or return wrong data. kubectl etcd doctor says how to repair it.
         - alert: EtcdAgentDown
           expr: up{job=~".*kubectl-etcd.*"} == 0
           for: 10m
@@ -154,7 +154,7 @@ spec:
             description: kubectl etcd schedule status says what failed, and where.
         - alert: EtcdBackupChainBroken
           # The agents start a new chain by themselves; this fires if that has not worked.
-          expr: max by (job, schedule) (kubectl_etcd_backup_chain_broken) > 0
+          expr: max by (job, schedule) (kubectl_etcd_backup_problem{problem="backup-chain-broken"}) > 0
           for: 15m
           labels:
             severity: critical
@@ -165,7 +165,7 @@ spec:
           # The problems that are left out have alerts of their own.
           expr: >-
             max by (job, schedule, problem)
-            (kubectl_etcd_backup_problem{problem!~"backup-overdue|backup-chain-broken|drill-failed"}) > 0
+            (kubectl_etcd_backup_problem{problem!~"backup-overdue|backup-chain-broken|backup-failed|drill-failed"}) > 0
           for: 15m
           labels:
             severity: warning
@@ -173,11 +173,12 @@ spec:
             summary: the backups or scheduled maintenance of etcd need attention ({{ $labels.problem }})
             description: kubectl etcd schedule status says what is wrong, and what to do.
         - alert: EtcdBackupFails
-          expr: sum by (job, schedule, reason) (delta(kubectl_etcd_backup_failures[6h])) >= 2
+          expr: max by (job, schedule) (kubectl_etcd_backup_problem{problem="backup-failed"}) > 0
+          for: 15m
           labels:
             severity: warning
           annotations:
-            summary: backups of {{ $labels.schedule }} fail ({{ $labels.reason }})
+            summary: backups of {{ $labels.schedule }} fail
             description: kubectl etcd schedule status shows the last failure in its own words.
         - alert: EtcdNoVerifiedBackup
           # Fires only if a schedule should have taken a newer backup. A weekly backup is usually older than this, and
@@ -190,14 +191,15 @@ spec:
             severity: critical
           annotations:
             summary: the newest verified backup of {{ $labels.schedule }} is {{ $value | humanizeDuration }} old
-            description: kubectl etcd schedule status; kubectl etcd snapshot save takes one at once.
+            description: kubectl etcd schedule status says why, and kubectl etcd schedule run takes one at once.
         - alert: EtcdDrillFails
+          # If the agents can't reach each other, the one whose drill failed doesn't know that a later one has passed.
           expr: >-
-            max by (job, schedule) (kubectl_etcd_drill_last_failure_timestamp_seconds)
-            > on (job, schedule) (max by (job, schedule) (kubectl_etcd_drill_last_success_timestamp_seconds)
-            or 0 * max by (job, schedule) (kubectl_etcd_drill_last_failure_timestamp_seconds))
+            max by (job, schedule) (kubectl_etcd_backup_problem{problem="drill-failed"}) > 0
+            unless max by (job, schedule) (kubectl_etcd_drill_last_success_timestamp_seconds)
+            > max by (job, schedule) (kubectl_etcd_drill_last_failure_timestamp_seconds)
           labels:
             severity: critical
           annotations:
             summary: the last trial restore of {{ $labels.schedule }} failed
-            description: A backup that does not restore is none. kubectl etcd drill latest tries again and shows where it fails.
+            description: kubectl etcd schedule status says what failed, and prints the drill that clears this alert if it passes.

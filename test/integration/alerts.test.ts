@@ -22,6 +22,7 @@ beforeAll(async () => {
 const verified = 'backup_last_verified_timestamp_seconds';
 const due = 'schedule_must_have_run_timestamp_seconds';
 const done = 'schedule_last_done_timestamp_seconds';
+const drillFailed = 'drill_last_failure_timestamp_seconds';
 
 /** Metric values, constant or in promtool's notation, and whether the alert fires two days after the epoch. */
 const cases: readonly [what: string, alert: string, fires: boolean, said: Readonly<Record<string, number | string>>][] =
@@ -29,8 +30,19 @@ const cases: readonly [what: string, alert: string, fires: boolean, said: Readon
     ['a weekly backup, two days old', 'EtcdNoVerifiedBackup', false, { [verified]: 60, [due]: 0, [done]: 0 }],
     ['a manual backup, two days old', 'EtcdNoVerifiedBackup', false, { [verified]: 60 }],
     ['another was due since', 'EtcdNoVerifiedBackup', true, { [verified]: 60, [due]: 86_400, [done]: 0 }],
-    ['a sound chain', 'EtcdBackupChainBroken', false, { backup_chain_broken: 0 }],
-    ['a chain that stays broken', 'EtcdBackupChainBroken', true, { backup_chain_broken: 1 }],
+    ['the broken chain of a suspended schedule', 'EtcdBackupChainBroken', false, { backup_chain_broken: 1 }],
+    ['a chain that stays broken', 'EtcdBackupChainBroken', true, { 'backup_problem backup-chain-broken': 1 }],
+    ['failures that a backup has followed', 'EtcdBackupFails', false, { backup_failures: '0+1x192' }],
+    ['backups that keep failing', 'EtcdBackupFails', true, { 'backup_problem backup-failed': 1 }],
+    ['a failed drill that counts for no schedule', 'EtcdDrillFails', false, { [drillFailed]: 60 }],
+    ['a failed drill', 'EtcdDrillFails', true, { 'backup_problem drill-failed': 1, [drillFailed]: 60 }],
+    [
+      'a later drill has passed on another node',
+      'EtcdDrillFails',
+      false,
+      { 'backup_problem drill-failed': 1, [drillFailed]: 60, drill_last_success_timestamp_seconds: 120 },
+    ],
+    ['an untested key', 'EtcdBackupsAtRisk', true, { 'backup_problem backup-key-untested': 1 }],
     ['a fresh access file', 'EtcdAccessFileExpires', false, { access_file_needs_renewal: 0 }],
     ['an access file near its end', 'EtcdAccessFileExpires', true, { access_file_needs_renewal: 1 }],
     ['a sound member', 'EtcdMemberDamaged', false, { member_damaged: 0 }],
@@ -51,12 +63,18 @@ const cases: readonly [what: string, alert: string, fires: boolean, said: Readon
     ['only new agents are left', 'EtcdNoAgentEnrolled', true, { agent_enrolled: 0 }],
   ];
 
+/** @param metric a name, which may be followed by the value of the label `problem`. */
+function seriesOf(metric: string): string {
+  const [name, problem = ''] = metric.split(' ');
+  return `kubectl_etcd_${name}{job="etcd",schedule="main",node="cp1"${problem && `,problem="${problem}"`}}`;
+}
+
 test('each alert fires only when it should', async () => {
   const tests = cases.map(([name, alert, fires, said]) => ({
     name,
     interval: '15m',
     input_series: Object.entries(said).map(([metric, value]) => ({
-      series: `kubectl_etcd_${metric}{job="etcd",schedule="main",node="cp1"}`,
+      series: seriesOf(metric),
       values: typeof value === 'string' ? value : `${value}x192`,
     })),
     promql_expr_test: [

@@ -224,6 +224,16 @@ test('verify reports silent corruption, names the newest unaffected backup, and 
   expect(early.stderr).toContain(manifestOf('rotten', full).time);
 });
 
+test.each([
+  ['a mistyped name', 'mistyped.db'],
+  ['a store without backups', 'latest'],
+])('a manual drill of %s fails, but is not recorded as a failed drill', async (_what, snapshot) => {
+  const store = { definition: { url: `node://${work}/no-backups`, options: {} } };
+  const drill = await drills.drillStored({ store, snapshot }, AbortSignal.timeout(60_000), () => undefined);
+  expect(drill.result).toBe('failed');
+  expect(backups.records.all.filter(({ kind }) => kind === 'drill')).toEqual([]);
+});
+
 testAll("an agent's own drill finds the damaged increment, and the next increment does not build on it", async () => {
   const { full, three } = await chain('drilled');
   damage(join(work, 'drilled', full), { isSilent: true });

@@ -224,6 +224,7 @@ export class DrillService {
       });
     let record: RunRecord;
     let finalEvent: DrillEvent;
+    let isRecorded = true;
     try {
       if (this.#isBusy) throw drillBusyFailure(this.#host.node);
       const blockedReason = await this.#backups.whyBlocked('drill');
@@ -258,10 +259,13 @@ export class DrillService {
         tookMs: performance.now() - startedMs,
         failure,
       };
-      const verdict = backupFaultReasons.has(failure.reason) && !signal.aborted ? verdictFields() : {};
+      const isBackupFault = backupFaultReasons.has(failure.reason) && !signal.aborted;
+      // A manual drill that couldn't test a backup, as with a missing key or a mistyped name, concerns only its user.
+      isRecorded = schedule !== undefined || (isBackupFault && chosenBackup !== undefined);
+      const verdict = isBackupFault ? verdictFields() : {};
       record = { ...recordFields, ...verdict, endedAt: new Date().toISOString(), result: 'failed', failure };
     }
-    await this.#backups.records.append(by === undefined ? record : { ...record, by });
+    if (isRecorded) await this.#backups.records.append(by === undefined ? record : { ...record, by });
     emit(finalEvent);
     return record;
   }

@@ -49,6 +49,11 @@ describe('the Prometheus registry', () => {
     );
   });
 
+  test('exports no member_up on a node that runs only an API server, where its alert could never clear', async () => {
+    const registry = buildMetricsRegistry('cp1', { ...everySignal, member: undefined, hasExternalEtcd: true });
+    expect(await registry.metrics()).not.toContain('kubectl_etcd_member_up');
+  });
+
   test("exports member_up 0 and no stale values for a member that doesn't respond", async () => {
     const told = await lines({ ...nothing, fenced: true });
     expect(told).toContain('kubectl_etcd_member_up{node="cp1"} 0');
