@@ -12,6 +12,7 @@ import {
   type AgentRegistry,
 } from '../../core/cluster/access/register.ts';
 import type { AgentRequest } from '../../core/api/routes/endpoint.ts';
+import { readReply } from '../../core/api/routes/read-reply.ts';
 import { advise, refusalFailure, type Failure } from '../../core/base/errors/failure.ts';
 import { failureFromRecord } from '../../core/base/protocol/failure-record.ts';
 import { syncRegisterWithPeers, type PeerAccess } from './shared-register.ts';
@@ -36,6 +37,12 @@ export interface InstallationClient {
     change: (previous: StoreOrScheduleRecord | undefined) => Definition,
     signal: AbortSignal,
   ) => Promise<BroadcastReply & { readonly record: StoreOrScheduleRecord }>;
+  /** Asks one agent, and waits until `signal` aborts. @throws {Failure} including those that the agent reports. */
+  readonly ask: <Schema extends v.GenericSchema>(
+    node: string,
+    request: AgentRequest<Schema>,
+    signal: AbortSignal,
+  ) => Promise<v.InferOutput<Schema>>;
   /** Asks the other agents, and omits those that don't reply in time. */
   readonly askOthers: <Schema extends v.GenericSchema>(
     request: AgentRequest<Schema>,
@@ -82,6 +89,7 @@ export function createInstallationClient(dependencies: PeerAccess): Installation
       if (savedRecord === undefined) throw new Error(`the register has lost ${name}`);
       return { record: savedRecord, told: [access.node, ...told], unreached };
     },
+    ask: (node, request, signal) => readReply(request, peers.bytes(node, request, signal), { node }),
     askOthers: async (request, signal) => (await peers.askAll(request, signal)).answers,
     askEach: async (request, signal) => {
       const { answers, unreached } = await peers.askAll(request, signal, listActiveNodes());

@@ -22,6 +22,8 @@ import { ActiveRuns } from './active-runs.ts';
 import { BundleKeys } from './bundle-keys.ts';
 import { BackupChainChecker } from './chain/chain-checks.ts';
 import { BackupHistoryKeeper, type DataReplacement } from './history.ts';
+import { MachineRecord, readMachine, type Machine } from './machine-record.ts';
+import { MemberComparer } from './member-comparer.ts';
 import { BackupDiskGuard } from './node-disks.ts';
 import { BackupStoreManager } from './node-stores.ts';
 import { fetchPeerBackupStates, filesInUseByAgents, type PeerBackupState } from './peer-states.ts';
@@ -55,6 +57,8 @@ export class BackupService {
   readonly stores: BackupStoreManager;
   readonly records: BackupRunHistory;
   readonly history: BackupHistoryKeeper;
+  readonly machine: MachineRecord;
+  readonly comparer = new MemberComparer(this);
   readonly activeRuns = new ActiveRuns();
   readonly claims: BackupClaims;
   readonly bundleKeys: BundleKeys;
@@ -82,6 +86,12 @@ export class BackupService {
     this.stores = new BackupStoreManager({ ...dependencies, disks });
     this.records = new BackupRunHistory(dependencies.stateDirectory);
     this.history = new BackupHistoryKeeper({ ...dependencies, lastDataReplacement: () => this.lastDataReplacement() });
+    this.machine = new MachineRecord({
+      ...dependencies,
+      history: this.history,
+      isEnrolled: () => dependencies.installation.credentials() !== undefined,
+      readMachine: () => this.readMachine(),
+    });
     this.claims = new BackupClaims(this.node);
     this.bundleKeys = new BundleKeys({ node: this.node, root: dependencies.operations.root });
     this.sentNotifications = new SentNotifications(dependencies.stateDirectory);
@@ -98,6 +108,7 @@ export class BackupService {
       this.dependencies.log(`cannot read the backup records: ${messageOf(error)}`);
     await this.records.read().catch(logReadError);
     await this.history.load(this.records.all);
+    await this.machine.check();
   });
 
   /** Call this when an operation is done. If it replaced etcd's data, each schedule takes a full backup. Never fails. */
@@ -136,6 +147,10 @@ export class BackupService {
 
   member(etcd = this.dependencies.etcd): Promise<MemberFacts | undefined> {
     return readMemberFacts(etcd);
+  }
+
+  readMachine(): Promise<Machine> {
+    return readMachine(this.dependencies.etcd, this.dependencies.operations);
   }
 
   /** Whether this node's member contains the backup's last writes. False if that can't be checked. */
@@ -182,6 +197,13 @@ export class BackupService {
       ...peers.map(({ state }) => state.openOperation),
     ];
     return operationIds.find((id) => id !== undefined && replacesClusterData(id));
+  }
+
+  /** Why this cluster may be a clone, which must leave the original's files alone. */
+  async whyMayBeClone(peers: readonly PeerBackupState[]): Promise<string | undefined> {
+    const changedPeer = peers.find(({ state }) => state.machineChange !== undefined);
+    const node = (await this.machine.check()) === undefined ? changedPeer?.node : this.node;
+    return node && `${node} may be a clone`;
   }
 
   /** The files that any agent is reading, or the reason why nothing may be deleted now. */

@@ -52,6 +52,12 @@ export async function cleanUpAfterBackup(
     await using openedStore = await backups.stores.open({ name: schedule.store }, signal);
     const { store } = openedStore;
     const cluster = backups.cluster({ uid: options.backupRun.clusterUid });
+    // Don't record a skipped attempt, because the backup status already reports the question.
+    const whyClone = await backups.whyMayBeClone(await backups.peers(signal));
+    if (whyClone !== undefined) {
+      logSkip({ backups, openedStore }, whyClone);
+      return [];
+    }
     const limitMs = (schedule.limitSeconds ?? defaultTimeLimitSeconds) * 1000;
     await deleteBackupLeftovers({
       store,
@@ -180,7 +186,7 @@ async function recordAttempt(
   await context.backups.attempts.record({ work: 'retention', of: context.schedule.name }, whySkipped, peers);
 }
 
-function logSkip({ backups, openedStore }: RetentionContext, why: string): void {
+function logSkip({ backups, openedStore }: Pick<RetentionContext, 'backups' | 'openedStore'>, why: string): void {
   backups.dependencies.log(`nothing is deleted from ${openedStore.label}: ${why}`);
 }
 

@@ -38,9 +38,10 @@ export async function runDatabaseCheckLoop(backups: BackupService, signal: Abort
       if (!(await isDue()) || (await backups.whyBlocked('page check')) !== undefined) continue;
       const startedMs = performance.now();
       await checkMemberDatabase(await etcd.endpoint(), node, signal);
+      if (await damage.isSuspect('hash')) await backups.comparer.compare({}, signal);
       pauseMs = Math.min(pauseFactor * (performance.now() - startedMs), recheckIntervalMs);
     } catch {
-      // The member doesn't answer, which is reported elsewhere. The check stays due.
+      // The member doesn't answer, or is still damaged. Both are reported elsewhere.
     }
   }
 }

@@ -2,6 +2,7 @@ import { randomBytes } from 'node:crypto';
 import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import * as v from 'valibot';
+import { keyEvent } from '../../core/backups/key-use.ts';
 import type { RunRecord } from '../../core/backups/node-state.ts';
 import { omitUndefined } from '../../core/base/encoding/defined.ts';
 import { backupApi } from '../../core/api/routes/backups.ts';
@@ -189,9 +190,10 @@ export class BackupHistoryKeeper {
           ancestors,
         };
       },
-      markPublished: async (name, { lineage, schedule }) => {
+      markPublished: async (name, manifest) => {
+        const { lineage, schedule } = manifest;
         const head = { ...series, name, number: lineage?.number ?? 0, ...(schedule && { tick: schedule.tick }) };
-        await this.merge({ ...emptyHistory, heads: [head] });
+        await this.merge({ ...(keyEvent(manifest, 'written') ?? emptyHistory), heads: [head] });
       },
     };
   }

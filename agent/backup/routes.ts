@@ -54,6 +54,10 @@ export function backupRoutes(backups: BackupService): Routes {
       return { accepted: ids.filter((id) => isAnswered(backups.history.current, id)) };
     }),
 
+    route(backupApi.compare, async (request) => ({
+      compared: await backups.comparer.compare(await request.json(), request.signal),
+    })),
+
     route(backupApi.etcdMachine, async (request) => {
       const { encryptTo } = await request.json();
       const { etcd, operations } = backups.dependencies;

@@ -1,6 +1,7 @@
 /** One backup from request to record: checks that this node may take it, takes it, and records the outcome. */
 import { readCertificate } from '../../core/cluster/access/read-certificate.ts';
 import { chooseEncoding } from '../../core/backups/encoding.ts';
+import { hashOfRecipients } from '../../core/backups/key-use.ts';
 import type { BackupEvent } from '../../core/backups/messages.ts';
 import type { RunRecord } from '../../core/backups/node-state.ts';
 import type { BackupEncodingSettings, ScheduleRecord } from '../../core/backups/schedule.ts';
@@ -9,11 +10,11 @@ import { otherClusterAdvice } from '../../core/backups/verdict.ts';
 import { omitUndefined } from '../../core/base/encoding/defined.ts';
 import { advise, refusalFailure, type Failure } from '../../core/base/errors/failure.ts';
 import { failureToRecord } from '../../core/base/protocol/failure-record.ts';
+import { memberDamagedFailure } from '../../core/data/database/member-damaged.ts';
 import { isQuorumConfirmed } from '../../core/data/snapshot/confirmed.ts';
 import type { SnapshotManifest } from '../../core/data/snapshot/manifest.ts';
 import { localOrRemoteMemberEndpoint } from '../setups/local-etcd.ts';
 import type { BackupService } from './backup-service.ts';
-import { hashOfRecipients } from './chain/questions.ts';
 import {
   outdatedSettingsFailure,
   settingsInManifest,
@@ -153,6 +154,7 @@ async function writeBackup(
     node: backups.node,
     store,
     outside: spec.outside,
+    compared: await compareMember(backups, spec, options.signal),
     etcd: await localOrRemoteMemberEndpoint(backups.dependencies.etcd),
     bundleSource: spec.withPki === true ? backups.dependencies.operations : undefined,
     peers: backups.dependencies.installation,
@@ -168,6 +170,19 @@ async function writeBackup(
     open: spec.open ?? backups.openSnapshot,
     onPlain: spec.onPlain,
   });
+}
+
+/** @throws {Failure} `member-damaged` if the backup must come from another member. */
+async function compareMember(
+  { comparer, dependencies, node }: BackupService,
+  { open, schedule }: BackupSpec,
+  signal: AbortSignal,
+): Promise<SnapshotManifest['compared']> {
+  if (open === undefined) return await comparer.compare({ schedule: schedule?.name }, signal);
+  // Increments are too frequent to compare, so they go by the last result.
+  const damage = await dependencies.etcd.damage?.current('hash');
+  if (damage !== undefined) throw memberDamagedFailure(node, damage.why);
+  return undefined;
 }
 
 /** @throws {Failure} `settings-outdated` if this node was reverted to a time before these keys were withdrawn. */
@@ -225,7 +240,7 @@ function successRecordOf(attempt: BackupAttempt, { name, manifest, storedBytes, 
     ...omitUndefined({ number: manifest.lineage?.number, verified: manifest.verified?.how }),
     etcdClusterId: manifest.cluster.etcdClusterId,
     ...(isQuorumConfirmed(manifest) ? {} : { unconfirmed: true }),
-    ...omitUndefined({ holdsLess: manifest.holdsLess, lacks: lacks && [...lacks] }),
+    ...omitUndefined({ compared: manifest.compared, holdsLess: manifest.holdsLess, lacks: lacks && [...lacks] }),
   };
 }
 

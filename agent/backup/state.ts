@@ -56,6 +56,10 @@ export async function backupStateOf(backups: BackupService, maxRuns = maxReplyRu
   );
   const attempts = await backups.attempts.all();
   const damage = await dependencies.etcd.damage?.current();
+  const isRemote = role === undefined && (await backups.isRemote());
+  // A machine that has lost its address needs a `readdress` first, which may explain the change.
+  const machineChange =
+    schedules.length > 0 && (role !== undefined || isRemote) ? await backups.machine.check() : undefined;
   const storesWithoutKey = storesAwaitingChoice({ stores: stores.definitions(), schedules }).map(({ name, url }) => ({
     name,
     url,
@@ -72,11 +76,12 @@ export async function backupStateOf(backups: BackupService, maxRuns = maxReplyRu
     ...omitUndefined({
       history: dependencies.installation.credentials() && backups.history.current,
       declaration: backups.declaration,
+      machineChange,
       otherClusterUid: member?.clusterUid === uid ? undefined : member?.clusterUid,
     }),
     ...(openOperation === undefined ? {} : { openOperation }),
     ...(role === undefined ? {} : { role }),
-    ...(role === undefined && (await backups.isRemote()) ? { isRemote: true } : {}),
+    ...(isRemote ? { isRemote } : {}),
     ...(backups.bundleKeys.areMissing ? { lacksKeys: true } : {}),
     ...(damage === undefined ? {} : { damage }),
     ...(attempts.length === 0 ? {} : { attempts }),

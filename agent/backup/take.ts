@@ -54,6 +54,7 @@ export interface TakeBackupOptions {
   readonly schedule?: { readonly name: string; readonly tick: string } | undefined;
   /** Why the member may not belong to the cluster. */
   readonly outside?: string | undefined;
+  readonly compared?: SnapshotManifest['compared'];
   /** If set, a recovery bundle of this host's files is stored with the snapshot. */
   readonly bundleSource?: BundleSource | undefined;
   /** Reaches the machines of an external etcd, whose files belong in that bundle too. */
@@ -213,7 +214,7 @@ async function completeManifest(
     readonly pendingBackup: PendingBackup | undefined;
     readonly recordReader: SnapshotRecordReader | undefined;
   },
-  { node, etcd, store, history, seal, schedule, bundleSource: source, peers, signal }: TakeBackupOptions,
+  { node, etcd, store, history, seal, schedule, compared, bundleSource: source, peers, signal }: TakeBackupOptions,
 ): Promise<Pick<BackupResult, 'manifest' | 'lacks'>> {
   const { startedAt, comparison, pendingBackup, recordReader } = run;
   const keyCount = comparison && (await countKeys(etcd, manifest.revision));
@@ -238,7 +239,7 @@ async function completeManifest(
       signal,
     }));
   const lineage = await pendingBackup?.assignNumber();
-  const fields = omitUndefined({ schedule, bundle: bundleResult?.bundle, holdsLess: shrinkage, lineage });
+  const fields = omitUndefined({ schedule, compared, bundle: bundleResult?.bundle, holdsLess: shrinkage, lineage });
   return { manifest: { ...manifestWithCount, ...fields }, lacks: bundleResult?.lacks };
 }
 

@@ -14,7 +14,12 @@ const markerSchema = v.object({
   inode: v.optional(v.string()),
 });
 
-/** Remembers, across restarts, that the page check found this node's database damaged. Nothing here throws. */
+/** The cache key of each check's marker. Only the check that found the damage can clear it. */
+const markerKeys = { pages: 'mark', hash: 'hash' };
+/** `hash` is the comparison with the other members. */
+type Check = keyof typeof markerKeys;
+
+/** Remembers, across restarts, that a check found this node's database damaged. Nothing here throws. */
 export class DatabaseDamageMarker {
   readonly #cache: PersistentCache;
   readonly #findDatabase: () => Promise<string>;
@@ -26,14 +31,17 @@ export class DatabaseDamageMarker {
   }
 
   /**
-   * Records the result of a full page check.
+   * Records the result of a check.
    * @param why a description of the damage, or undefined if the database is intact.
    */
-  async record(why: string | undefined): Promise<void> {
-    if (why === undefined) await this.#cache.forget('mark');
+  async record(why: string | undefined, check: Check = 'pages'): Promise<void> {
+    if (why === undefined) await this.#cache.forget(markerKeys[check]);
     else {
-      const foundAt = (await this.current())?.foundAt ?? new Date().toISOString();
-      await this.#cache.set('mark', JSON.stringify({ foundAt, why, inode: await this.#readDatabaseInode() }));
+      const foundAt = (await this.current(check))?.foundAt ?? new Date().toISOString();
+      await this.#cache.set(
+        markerKeys[check],
+        JSON.stringify({ foundAt, why, inode: await this.#readDatabaseInode() }),
+      );
     }
     for (const listener of this.#listeners) listener();
   }
@@ -45,9 +53,11 @@ export class DatabaseDamageMarker {
   /**
    * The known damage of the current file. A rejoin or a restore replaces the file, which clears the warning
    * immediately.
+   * @param check by default, either one.
    */
-  async current(): Promise<MemberDamage | undefined> {
-    const marker = await this.#readMarker();
+  async current(check?: Check): Promise<MemberDamage | undefined> {
+    if (check === undefined) return (await this.current('pages')) ?? (await this.current('hash'));
+    const marker = await this.#readMarker(check);
     if (marker === undefined) return undefined;
     const { inode, ...damage } = marker;
     return inode === undefined || inode === (await this.#readDatabaseInode()) ? damage : undefined;
@@ -57,12 +67,13 @@ export class DatabaseDamageMarker {
    * Whether the database may still be damaged. Stays true until a check passes, even if the file was replaced, because
    * defragmentation copies bad records into the new file.
    */
-  async isSuspect(): Promise<boolean> {
-    return (await this.#readMarker()) !== undefined;
+  async isSuspect(check?: Check): Promise<boolean> {
+    if (check === undefined) return (await this.isSuspect('pages')) || (await this.isSuspect('hash'));
+    return (await this.#readMarker(check)) !== undefined;
   }
 
-  async #readMarker(): Promise<v.InferOutput<typeof markerSchema> | undefined> {
-    return tryDecodeJson(markerSchema, await this.#cache.get('mark'));
+  async #readMarker(check: Check): Promise<v.InferOutput<typeof markerSchema> | undefined> {
+    return tryDecodeJson(markerSchema, await this.#cache.get(markerKeys[check]));
   }
 
   async #readDatabaseInode(): Promise<string | undefined> {

@@ -1,6 +1,5 @@
 import { readdir, stat } from 'node:fs/promises';
 import { join } from 'node:path';
-import { memberDamagedFailure } from '../../core/data/database/member-damaged.ts';
 import { omitUndefined } from '../../core/base/encoding/defined.ts';
 import { agentApi } from '../../core/api/routes/agent.ts';
 import { inspectionApi } from '../../core/api/routes/inspection.ts';
@@ -9,9 +8,7 @@ import { readQuery } from '../../core/api/routes/query.ts';
 import { Failure } from '../../core/base/errors/failure.ts';
 import { isSalvageFileName, type SalvageFilesReply } from '../../core/base/protocol/salvage-files.ts';
 import { resolveMemberPaths } from '../data-dir/copy-member.ts';
-import { checkMemberDatabase } from '../../core/cluster/etcd/check-member.ts';
-import { MemberClient } from '../../core/cluster/etcd/member-client.ts';
-import { memberNotRespondingFailure } from '../../core/cluster/etcd/silent-member.ts';
+import { hashMember } from '../../core/cluster/etcd/check-member.ts';
 import type { HostNode } from '../host/fs/root.ts';
 import type { IncomingRequest } from '../../core/api/server/request.ts';
 import { route, type Routes } from '../../core/api/server/route.ts';
@@ -81,16 +78,7 @@ export function inspectionRoutes(
         throw new Failure({ reason: 'bad-revision', what: `${revision} is not a valid revision`, node });
       }
       const endpoint = { ...(await selectEtcdFromQuery(dependencies.etcd, query).endpoint()), isShared: true };
-      // Check the pages first, because hashing reads every page and etcd crashes on a damaged one. Errors are ignored
-      // here: if etcd doesn't respond, the `hashKv` call below reports that.
-      const verdict = await checkMemberDatabase(endpoint, node, signal).catch(() => undefined);
-      signal.throwIfAborted();
-      if (verdict !== undefined && 'damage' in verdict) throw memberDamagedFailure(node, verdict.damage);
-      using client = new MemberClient(endpoint);
-      const { hash, compactRevision } = await client.hashKv(revision, hashTimeoutMs).catch((error: unknown) => {
-        throw memberNotRespondingFailure(error, node);
-      });
-      return { revision, hash, compactRevision };
+      return await hashMember(endpoint, { node, revision, timeoutMs: hashTimeoutMs }, signal);
     }),
   ];
 }

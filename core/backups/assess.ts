@@ -1,5 +1,6 @@
 /** Assesses each schedule from the nodes' records and checks. Pure. */
 import { describeSizeExcess } from './retention/rules.ts';
+import { keyUseOf, type KeyUse } from './key-use.ts';
 import type { BackupState, RestorePoint, RunRecord } from './node-state.ts';
 import { dueTimesOf } from './overdue.ts';
 import {
@@ -44,6 +45,8 @@ export interface ScheduleAssessment {
    */
   readonly lastSuccess: RunRecord | null;
   readonly lastFailure: RunRecord | null;
+  /** Null unless the backups are encrypted. */
+  readonly key: KeyUse | null;
   readonly incrementMinutes: number | null;
   /** Set if increments are less than a minute apart. */
   readonly incrementSeconds?: number | undefined;
@@ -67,6 +70,13 @@ export function assessSchedules(states: readonly BackupState[], nowMs: number): 
 /** The runs of all nodes, newest first. */
 export function listBackupRuns(states: readonly BackupState[]): RunRecord[] {
   return states.flatMap(({ runs }) => runs).sort(newestFirst);
+}
+
+/** The last backup whose comparison of the members had a result. @param schedule by default, any backup. */
+export function lastComparedRun(runs: readonly RunRecord[], schedule: string | undefined): RunRecord | undefined {
+  return runs
+    .filter((run) => run.schedule === (schedule ?? run.schedule) && (run.compared?.result ?? 'unknown') !== 'unknown')
+    .sort(newestFirst)[0];
 }
 
 /** The newest restorable point across all nodes. */
@@ -145,6 +155,7 @@ function assessSchedule(
     lastSuccess,
     lastFailure,
     lastDrill,
+    key: keyUseOf(name, states),
     failedPrune:
       failedPruneIn(
         scheduleRuns,

@@ -4,7 +4,7 @@ import { failureRecord, memberDamage, snapshotSource } from '../base/protocol/me
 import { nodeName } from '../base/protocol/names.ts';
 import { nonNegativeInt, isoTimeString } from '../base/protocol/values.ts';
 import { backupHistory } from '../data/snapshot/lineage.ts';
-import { backupScope, dataLoss } from '../data/snapshot/manifest.ts';
+import { backupScope, dataLoss, memberAgreement } from '../data/snapshot/manifest.ts';
 import { drillReport } from './drill-messages.ts';
 import { scheduleRecord } from './schedule.ts';
 
@@ -35,6 +35,8 @@ export const runRecord = v.object({
   verified: v.optional(v.string()),
   /** The member couldn't confirm that it had every write; it may have been partitioned. */
   unconfirmed: v.optional(v.boolean()),
+  /** From the manifest: whether the member had the same data as the others. */
+  compared: v.optional(memberAgreement),
   /** From the manifest: this snapshot holds far less data than an earlier one in the store. */
   holdsLess: v.optional(dataLoss),
   /** What the recovery bundle lacks for a rebuild from scratch, as sentences. Absent if no bundle was saved. */
@@ -213,6 +215,10 @@ const backupClaim = v.object({
 });
 export type BackupClaim = v.InferOutput<typeof backupClaim>;
 
+/** How an agent's machine differs from the one that it has on record, and the ID with which the owner can accept that. */
+const machineChange = v.object({ differences: v.array(v.string()), id: v.string() });
+export type MachineChange = v.InferOutput<typeof machineChange>;
+
 export const backupState = v.object({
   node: nodeName,
   now: isoTimeString,
@@ -246,6 +252,8 @@ export const backupState = v.object({
   history: v.optional(backupHistory),
   /** The kube-system UID found in this node's etcd, if it differs from the UID that the agents were installed for. */
   otherClusterUid: v.optional(v.string()),
+  /** Set if this node may be a clone. No agent that sees this deletes a backup. */
+  machineChange: v.optional(machineChange),
   /** The operation that is open on this node. */
   openOperation: v.optional(v.string()),
   /** The role of this node's member; absent if the member doesn't respond. */

@@ -55,6 +55,29 @@ export function questionsAboutLines(
   return forkQuestion === undefined ? questions : [splitHistoryQuestion(forkQuestion, schedule), ...questions];
 }
 
+/** Asks about all changed machines at once. An answer goes through a schedule, but holds for all of them. */
+export function questionsAboutMachines([schedule]: readonly Schedule[], states: readonly BackupState[]) {
+  const changes = states.flatMap(({ node, machineChange }) => (machineChange ? { node, ...machineChange } : []));
+  const [nodes, ids] = [changes.map(({ node }) => node), changes.map(({ id }) => id)];
+  if (schedule === undefined || changes.length === 0) return [];
+  const question = {
+    kind: 'backup-machine-changed' as const,
+    schedule: null,
+    nodes,
+    what: `${nodes.join(', ')} may be ${nodes.length === 1 ? 'a clone' : 'clones'}, so the agents delete no backups`,
+    evidence: changes.map(({ node, differences }) => `${node}: ${differences.join('; ')}`),
+    next: [
+      { when: 'if this is a copy, and the original still runs', args: ['schedule', 'set', schedule.name, '--suspend'] },
+      {
+        when: 'if the backups are ours, and no original needs them',
+        args: ['schedule', 'run', schedule.name, ...ids.flatMap((id) => ['--accept', id])],
+      },
+      ...chartValuesStep(ids[0], states),
+    ],
+  };
+  return [question];
+}
+
 export function questionAboutShrink(
   schedule: ScheduleAssessment,
   states: readonly BackupState[],

@@ -6,6 +6,7 @@ export const backupRecordFiles = [
   'attempts.json',
   'chains.json',
   'history.json',
+  'machine.json',
   'mounted.json',
   'runs.jsonl',
   'told.json',

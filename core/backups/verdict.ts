@@ -7,6 +7,7 @@ import { formatFailureSummary } from '../base/errors/failure.ts';
 import type { BackupScope } from '../data/snapshot/manifest.ts';
 import { clockSkewToleranceMs, isInFuture } from '../data/snapshot/taken-at.ts';
 import {
+  lastComparedRun,
   newestScheduleRecords,
   assessSchedules,
   newestVerifiedRestorePoint,
@@ -14,8 +15,9 @@ import {
 } from './assess.ts';
 import { heldBackAfterBackups, heldBackRenewals } from './held-back.ts';
 import { missingKeyProblems } from './missing-keys.ts';
+import { untestedKeyProblem } from './key-use.ts';
 import type { BackupChainStatus, BackupState, RestorePoint, RunRecord } from './node-state.ts';
-import { questionAboutShrink, questionsAboutLines } from './questions.ts';
+import { questionAboutShrink, questionsAboutLines, questionsAboutMachines } from './questions.ts';
 import { currentChecks } from './restorable.ts';
 import { bestScope } from './scope.ts';
 
@@ -34,6 +36,9 @@ export type BackupProblemKind =
   | 'backup-other-writer'
   | 'backup-set-back'
   | 'backup-left-behind'
+  | 'backup-machine-changed'
+  | 'backup-disputed'
+  | 'backup-key-untested'
   | 'backup-not-encrypted'
   | 'backup-retention-failed'
   | 'drill-failed'
@@ -108,6 +113,7 @@ export function judgeBackups(
           ...schedules.flatMap((schedule) => findScheduleProblems(schedule, { states, nowMs })),
         ]
       : [...otherClusterProblems(states), ...clockProblems(states, nowMs)]),
+    ...questionsAboutMachines(activeSchedules, states),
     ...withoutRepeatedQuestions(
       activeSchedules.flatMap((schedule) => findScheduleProblems(schedule, { states, nowMs })),
     ),
@@ -124,8 +130,16 @@ export function judgeBackups(
   };
 }
 
+/** These problems leave the verdict as it is, so they don't fail a deployment. */
+const sideIssues = new Set<BackupProblemKind>([
+  'work-held-back',
+  'backup-left-behind',
+  'backup-not-encrypted',
+  'backup-key-untested',
+]);
+
 export function endangersBackups({ kind }: BackupProblem): boolean {
-  return kind !== 'work-held-back' && kind !== 'backup-left-behind' && kind !== 'backup-not-encrypted';
+  return !sideIssues.has(kind);
 }
 
 /**
@@ -265,6 +279,8 @@ function findScheduleProblems(schedule: ScheduleAssessment, context: VerdictCont
         brokenChainProblem(schedule),
         ...storeProblems(schedule, context),
         questionAboutShrink(schedule, context.states),
+        disputedBackupProblem(schedule, context),
+        untestedKeyProblem(schedule, context.nowMs),
         failedPruneProblem(schedule),
         failedDrillProblem(schedule, context),
         ...heldBackAfterBackups(schedule, context.states),
@@ -419,6 +435,22 @@ function outdatedText(
       runNowStep(schedule),
       { when: 'if you back up the keys another way', args: ['schedule', 'set', schedule, '--no-with-pki'] },
     ],
+  };
+}
+
+/** Only a later backup on which the members agree clears this problem. One that wasn't compared doesn't. */
+function disputedBackupProblem({ name }: ScheduleAssessment, { states }: VerdictContext): ScheduleProblem | undefined {
+  const run = lastComparedRun(
+    states.flatMap(({ runs }) => runs),
+    name,
+  );
+  if (run?.compared?.result !== 'disputed') return undefined;
+  return {
+    kind: 'backup-disputed',
+    nodes: [run.node],
+    what: `the backups of schedule ${name} may hold corrupt values, because the members disagree`,
+    evidence: [`${run.name} is from ${run.node}: ${run.compared.why}`],
+    next: [{ note: 'compare the members', args: ['check', '--no-writes'] }, runNowStep(name)],
   };
 }
 

@@ -1,4 +1,5 @@
 /** Decides which snapshots of a store may be deleted, by name or by retention rules, and deletes them. */
+import { backupApi } from '../../core/api/routes/backups.ts';
 import { verifyByReadingBack } from '../../core/backups/read-back.ts';
 import { advise, refusalFailure, wrongUsageFailure, Failure } from '../../core/base/errors/failure.ts';
 import { planCheckedRetention, type RetentionOptions } from '../../core/backups/retention/plan-retention.ts';
@@ -7,6 +8,8 @@ import { isSnapshotSuperseded } from '../../core/data/snapshot/confirmed.ts';
 import { sortByHistory, historyOf, emptyHistory } from '../../core/data/snapshot/lineage.ts';
 import { type SnapshotManifest, isSameCluster, type ClusterIdentity } from '../../core/data/snapshot/manifest.ts';
 import { fetchBackupStates } from '../cluster/backup-states.ts';
+import { askEachAgent } from '../connect/agent/ask-agents.ts';
+import type { ClusterConnection } from '../connect/agent/connection.ts';
 import { formatCount } from '../report/format-count.ts';
 import type { Progress } from '../report/progress.ts';
 import type { Catalog } from '../stores/catalog/catalog.ts';
@@ -228,4 +231,21 @@ export async function planPruneForCluster(
       return await hasWrongChecksum(catalogEntry, signal);
     },
   });
+}
+
+/**
+ * A clone would take the original's backups for its own.
+ * @throws {Failure} `machine-changed`, exit code 5, if an agent has an unexplained new machine or address.
+ */
+export async function assertIsNoClone(connection: ClusterConnection, signal: AbortSignal): Promise<void> {
+  const replies = await askEachAgent(connection, backupApi.state.request({ query: { runCount: 0 } }), signal);
+  for (const [node, reply] of replies) {
+    if (reply instanceof Failure || reply.machineChange === undefined) continue;
+    throw refusalFailure({
+      reason: 'machine-changed',
+      what: `nothing is deleted, because ${node} may be a clone`,
+      why: reply.machineChange.differences.join('; '),
+      next: advise`see how to confirm that the backups are this cluster's: $ kubectl etcd schedule status`,
+    });
+  }
 }

@@ -89,6 +89,7 @@ async function drillWithUpload(
     rejectedVerdicts: [],
     chooseNode,
     moreCopies: 3,
+    reportsKeyUse: true,
   });
   const { facts, nodeCopy } = checkedSnapshot;
   const node = nodeCopy?.node ?? call.node;

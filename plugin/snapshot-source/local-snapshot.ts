@@ -31,12 +31,14 @@ import {
   type StoreLocation,
 } from '../stores/location.ts';
 import { reportDamageToAgents } from '../stores/report-damage.ts';
+import { reportKeyUse } from '../stores/report-key-use.ts';
 import { findStore, connectToStore, type StoreContext, type StoreConnections } from '../stores/store-connections.ts';
 import { chooseSnapshot, openOrChooseInArchive, streamedFile, surveyFiles } from './choose/choose-snapshot.ts';
 import { listFolder } from './choose/folder-files.ts';
 import { openOnNode } from './choose/from-node.ts';
 import { isOwnStore, openPath, openFolder, refuseDelta } from './choose/from-path.ts';
 import { isOwnEntry, listForeignFiles } from './choose/store-files.ts';
+import { assertNotDisputed, doubtIfDisputed } from './disputed.ts';
 import { loadDecryptionKeys } from './identities.ts';
 import {
   withWarnings,
@@ -65,6 +67,8 @@ export interface SnapshotOptions {
    * instead of warning.
    */
   readonly isForRestore?: boolean;
+  /** Set by commands that test a backup. The agents then learn that its key still exists. */
+  readonly reportsKeyUse?: boolean;
   /** Set if `doctor`, and not a person, asks for `latest`. */
   readonly isAutomatic?: boolean;
 }
@@ -117,6 +121,8 @@ export interface TrustedBackup extends StoredSnapshot, AsyncDisposable {
    * depend on that file.
    */
   readonly explain: (error: unknown) => Promise<unknown>;
+  /** Call it once the backup is unpacked. */
+  readonly onOpened: () => Promise<void>;
 }
 
 /** Another tool's backup in a store. Disposal closes the store. */
@@ -170,6 +176,9 @@ export async function findTrustedBackup(
     rejectedVerdicts: storedSnapshot.mayBeUnsigned === true ? [] : rejectedVerdicts,
     terminal,
   });
+  const fullManifest = links[0]?.manifest ?? manifest;
+  if (options.isForRestore === true && parseLatestSelector(location.name)) assertNotDisputed(name, fullManifest);
+  doubtIfDisputed(terminal, fullManifest);
   // Prompt before fetching, because the store's connection would time out while the user looks for the key.
   if (typeof identities === 'function' && (manifest.stored?.encryptTo ?? []).length > 0) await identities();
   for (const link of links) {
@@ -184,9 +193,15 @@ export async function findTrustedBackup(
     await reportDamageToAgents(failure, stores.reference, storeContext);
     return await withFallbackBackupHint(failure, { stores, requestedManifest: manifest, trust, signal });
   };
+  const onOpened = async () => {
+    // Only a store's name shows that a cluster is at hand. The command has done its job, so ignore a failure here.
+    if (options.reportsKeyUse !== true || stores.reference === undefined || !('name' in stores.reference)) return;
+    await catchFailure(reportKeyUse(manifest, await storeContext.open(), signal));
+  };
   const resources = cleanup.move();
   return {
     ...storedSnapshot,
+    onOpened,
     reference: stores.downloadReference,
     verdict,
     identities,
@@ -209,7 +224,9 @@ export async function downloadSnapshot(
   progress.state(fetchingText(backup));
   try {
     if (backup.links !== undefined && manifest !== undefined) {
-      return { ...(await mergeChain(backup.links, { manifest, title: name, identities, progress, signal })), verdict };
+      const merged = await mergeChain(backup.links, { manifest, title: name, identities, progress, signal });
+      await backup.onOpened();
+      return { ...merged, verdict };
     }
     const bytes = store.read(name, signal);
     const plainSnapshot = await unpackSnapshotStream({
@@ -221,6 +238,7 @@ export async function downloadSnapshot(
       terminal,
       title: name,
     });
+    await backup.onOpened();
     return { ...plainSnapshot, storedAt: backup.storedAt, verdict };
   } catch (error) {
     throw await backup.explain(error);

@@ -161,6 +161,7 @@ export async function downloadBackupToNode(
       throw event.file === undefined ? failure : new UnreadableChainFileFailure(event.file, failure);
     }
     if (event.event === 'ready') {
+      await backup.onOpened();
       const facts = {
         ...event.facts,
         manifest: filesWithKeys.length > 1 ? buildMergedManifest(manifest, event.facts) : manifest,

@@ -207,6 +207,47 @@ testAll(
   },
 );
 
+/** Changes one byte of a value, which leaves every page valid. */
+async function alterValue(node: string, letter: string): Promise<void> {
+  const bytes = readFileSync(databaseOf(node));
+  const key = '/things/1/50.';
+  await using file = await open(databaseOf(node), 'r+');
+  for (let at = bytes.indexOf(key); at >= 0; at = bytes.indexOf(key, at + 1)) {
+    if (bytes.toString('latin1', at + 100, at + 200) === 'v'.repeat(100)) await file.write(letter, at + 200);
+  }
+}
+
+test('a member with a corrupt value is outvoted and reported, and without a majority the backup is in doubt', async () => {
+  const [first = '', second = ''] = await followers();
+  const damagedByStatus = async () =>
+    (await outputOf<StatusDocument>('status')).members.flatMap(({ node, status }) =>
+      status === 'healthy' ? [] : [node],
+    );
+  await alterValue(first, 'x');
+  // A backup from another member reveals it too.
+  const saved = await outputOf<SnapshotManifest>('snapshot', 'save', 'disk', '--from', second);
+  expect(saved.compared).toEqual({ result: 'agrees' });
+  expect(await damagedByStatus()).toEqual([first]);
+  const refused = expectCode(await plugin('snapshot', 'save', 'disk', '--from', first), 1);
+  expect(refused.stderr).toContain('its data differs from that of');
+  expect((await outputOf<SnapshotManifest>('snapshot', 'save', 'majority.db')).node).not.toBe(first);
+  // Passing the page check doesn't clear the report.
+  done(await plugin('snapshot', 'save', 'outvoted.db', '--from', first));
+  expect(await damagedByStatus()).toEqual([first]);
+
+  const agreed = await outputOf<{ name: string }>('schedule', 'run', 'main');
+  await alterValue(second, 'y');
+  expect(expectCode(await plugin('schedule', 'run', 'main'), 3).stderr).toContain('may hold corrupt values');
+  expect(stored()).toContain(agreed.name);
+  expect(expectCode(await plugin('schedule', 'status'), 3).stdout).toContain('the members disagree');
+
+  for (const node of [first, second]) await alterValue(node, 'v');
+  done(await plugin('snapshot', 'save', 'disk', '--from', first));
+  expect(await damagedByStatus()).toEqual([]);
+  done(await plugin('schedule', 'run', 'main'));
+  expect(stored()).not.toContain(agreed.name);
+});
+
 test(
   'with both followers damaged, backs up from the leader, reports the followers, and rejoin repairs them',
   async () => {

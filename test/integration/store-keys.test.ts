@@ -4,6 +4,7 @@ import { globSync, readdirSync, readFileSync, rmSync, statSync, symlinkSync, wri
 import { join } from 'node:path';
 import { Decrypter } from 'age-encryption';
 import { storeApi } from '../../core/api/routes/stores.ts';
+import type { ScheduleAssessment } from '../../core/backups/assess.ts';
 import { generateAgeIdentity } from '../../core/backups/seal/new-identity.ts';
 import type { SnapshotManifest } from '../../core/data/snapshot/manifest.ts';
 import { connectByAccessFile } from '../../plugin/connect/agent/access-file.ts';
@@ -124,6 +125,23 @@ test('a change of key names the schedule that keeps the old one, and its advice 
   const advice = /kubectl etcd (schedule set nightly .*)/.exec(stderr)?.[1] ?? '';
   await done(...advice.split(' '));
   expect(await recipientsAfter('schedule', 'run', 'nightly')).toEqual([second]);
+});
+
+test("the agents learn when a key opens a backup, and not when it doesn't", async () => {
+  const status = async () => {
+    const { stdout } = await done('schedule', 'status', 'nightly', '-o', 'json');
+    return (JSON.parse(stdout) as { schedules: ScheduleAssessment[] }).schedules[0];
+  };
+  expect((await done('schedule', 'status')).stdout).toContain('schedule status nightly --identity FILE');
+  expect((await plugin('schedule', 'status', '--identity', 'first.txt')).code).not.toBe(0);
+  expect(await status()).toMatchObject({ key: { openedAt: null } });
+  let lastOpenedAt = '';
+  for (const command of ['schedule status', 'snapshot verify latest --store moved', 'drill latest --store moved']) {
+    await done(...command.split(' '), '--identity', 'second.txt');
+    const openedAt = (await status())?.key?.openedAt ?? '';
+    expect(openedAt > lastOpenedAt).toBe(true);
+    lastOpenedAt = openedAt;
+  }
 });
 
 test('an old store without a key takes no plain text among encrypted backups, unless a flag says so', async () => {

@@ -97,5 +97,6 @@ test("the verdict is red while latest is a manual snapshot with the store's old 
 test("the verdict is red if the recovery bundle lacks Kubernetes' keys", async () => {
   const [storeKey] = await makeKeys();
   using world = await dailyBackups(1, { storeKey, withPki: true }, ['etc/etcd/ca.key']);
-  expect(world.judge.verdict?.problems).toMatchObject([{ what: expect.stringContaining("lacks Kubernetes' keys") }]);
+  expect(world.judge.verdict?.verdict).toBe('at-risk');
+  expect(world.judge.verdict?.problems[0]?.what).toContain("lacks Kubernetes' keys");
 });

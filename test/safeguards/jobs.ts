@@ -12,7 +12,7 @@ import type { PlanAssumption } from '../../core/cluster/operation/assumptions.ts
 import type { Plan } from '../../core/cluster/operation/plan.ts';
 import type { Step } from '../../core/cluster/operation/steps.ts';
 import { planOf } from '../core/cluster/operation/plans.ts';
-import { alarm, backupsOf, down, keepBackups, replace, type Row, type SetUp } from './rows.ts';
+import { alarm, backupsOf, cloned, down, keepBackups, replace, type Row, type SetUp } from './rows.ts';
 import type { Stage } from './stage.ts';
 
 const { signal } = new AbortController();
@@ -121,6 +121,7 @@ export const jobs: Readonly<Record<string, Row>> = {
         /operation r-23456 is open/,
         (stage) => replace(stage, agentsOf(stage)[0].backups, { findOpenRestore: () => Promise.resolve('r-23456') }),
       ],
+      'on a clone': [/n1 may be a clone/, cloned],
       'until a redeployed agent has read its values': [
         /has not read the values/,
         (stage) => replace(stage, agentsOf(stage)[0].backups, { awaitsValues: true }),

@@ -106,3 +106,10 @@ export const damagedNewest: SetUp = async (stage) => {
   for (const name of ['old', 'new']) await stage.run(`snapshot save out/${name}.db`);
   stage.write('work/out/new.db', readFileSync('out/new.db').reverse());
 };
+
+/** n1's agent finds itself on another machine. */
+export const cloned: SetUp = (stage) => {
+  const change = { differences: ['its hardware UUID has changed'], id: 'ours-1' };
+  for (const { backups } of stage.agents.slice(0, 1))
+    replace(stage, backups.machine, { check: () => Promise.resolve(change) });
+};

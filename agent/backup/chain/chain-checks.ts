@@ -9,6 +9,7 @@ import {
   type CheckFailure,
   type RunRecord,
 } from '../../../core/backups/node-state.ts';
+import { hashOfRecipients } from '../../../core/backups/key-use.ts';
 import { scopeOf } from '../../../core/backups/scope.ts';
 import { defaultTimeLimitSeconds, type ScheduleRecord } from '../../../core/backups/schedule.ts';
 import { Deadline } from '../../../core/base/time/deadline.ts';
@@ -49,7 +50,6 @@ import {
   withDecodedRestore,
   type OutdatedReason,
 } from './outdated.ts';
-import { hashOfRecipients } from './questions.ts';
 import { readRecentBackups, type RecentBackups } from './recent-backups.ts';
 
 /**
@@ -227,6 +227,7 @@ export class BackupChainChecker {
     const { node, stores } = this.#backups;
     await this.#backups.load();
     await this.#backups.history.detectClockRollback();
+    await this.#backups.machine.check(answers);
     const checkedAt = new Date().toISOString();
     await using openedStore = await stores.open({ name: schedule.store }, signal);
     const { store, definition } = openedStore;

@@ -11,6 +11,7 @@ import type { SnapshotManifest } from '../../../core/data/snapshot/manifest.ts';
 import type { Store } from '../../../core/backups/store/store.ts';
 import type { InstallationClient } from '../../access/installation.ts';
 import type { BackupHistoryKeeper } from '../history.ts';
+import type { MachineRecord } from '../machine-record.ts';
 import type { Settings } from '../newer-settings.ts';
 import type { BackupStoreManager } from '../node-stores.ts';
 import type { PeerBackupState } from '../peer-states.ts';
@@ -33,6 +34,7 @@ export interface BackupCheckContext {
     readonly log: (line: string) => void;
   };
   readonly history: BackupHistoryKeeper;
+  readonly machine: MachineRecord;
   readonly schedules: readonly ScheduleRecord[];
   readonly load: () => Promise<void>;
   readonly owner: () => SnapshotOwner;

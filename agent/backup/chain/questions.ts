@@ -2,7 +2,7 @@
  * Compares the lines of backups in a store with this cluster's history, and raises the questions that only the
  * cluster's owner can answer. Pure.
  */
-import { hash } from 'node:crypto';
+import { hashOfRecipients } from '../../../core/backups/key-use.ts';
 import type { StoreQuestion } from '../../../core/backups/node-state.ts';
 import { omitUndefined } from '../../../core/base/encoding/defined.ts';
 import {
@@ -168,10 +168,6 @@ export function reviewStore(backups: readonly SurveyedBackup[], context: ReviewC
     provenIds,
     whyUnrecorded: isUnrecorded ? 'the store does not yet show which backup is the latest' : undefined,
   };
-}
-
-export function hashOfRecipients(recipients: readonly string[]): string {
-  return hash('sha256', recipients.toSorted().join()).slice(0, 12);
 }
 
 /**

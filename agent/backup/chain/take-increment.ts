@@ -106,7 +106,8 @@ async function deleteMergedIncrements(
   signal: AbortSignal,
 ): Promise<void> {
   const { trusted, copies } = await backups.checks.check(schedule, signal);
-  const filesInUse = await backups.filesInUse(await backups.peers(signal));
+  const peers = await backups.peers(signal);
+  const filesInUse = (await backups.whyMayBeClone(peers)) ?? (await backups.filesInUse(peers));
   // Another copy of the cluster may build on the small increments. Leave them to retention, which knows which are safe
   // to delete.
   if (typeof filesInUse === 'string' || copies.length > 0) return;

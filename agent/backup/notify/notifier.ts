@@ -194,7 +194,9 @@ export function backupNoticeFor(
   const problems = scheduleProblems.filter((problem) => problem.isSettling !== true || wasReported(problem));
   // Don't report the lack of an active schedule on a suspected clone. We advise suspending a clone's schedules, and it
   // shares the original cluster's webhooks, so the message would be a false alarm.
-  const mayBeClone = reportedKinds.includes('backup-other-writer') || reportedKinds.includes('backup-set-back');
+  const mayBeClone = ['backup-other-writer', 'backup-set-back', 'backup-machine-changed'].some((kind) =>
+    reportedKinds.includes(kind),
+  );
   if (mayBeClone && scheduleProblems.some(({ kind }) => kind === 'no-backup-schedule')) return undefined;
   const kinds = problems.map(({ kind }) => kind);
   const isOverdue = kinds.includes('backup-overdue');

@@ -1,4 +1,5 @@
 /** Backups and their schedules. */
+import * as v from 'valibot';
 import { broadcastReply } from '../../cluster/access/messages.ts';
 import {
   acceptReply,
@@ -18,6 +19,7 @@ import {
 } from '../../backups/messages.ts';
 import { backupState } from '../../backups/node-state.ts';
 import { backupHistory } from '../../data/snapshot/lineage.ts';
+import { memberAgreement } from '../../data/snapshot/manifest.ts';
 import { defineEndpoint } from './endpoint.ts';
 import { countParam } from './query.ts';
 
@@ -54,6 +56,15 @@ export const backupApi = {
     role: 'admin',
     body: acceptRequest,
     reply: acceptReply,
+  }),
+  /** Compares this node's member with the others. Fails with `member-damaged` if a majority outvotes it. */
+  compare: defineEndpoint({
+    method: 'POST',
+    path: '/v1/backup/compare',
+    role: 'backup',
+    worksAcrossVersions: 'saving',
+    body: v.object({ isForced: v.optional(v.boolean(), false) }),
+    reply: v.object({ compared: v.optional(memberAgreement) }),
   }),
   /** This etcd machine's files, for the recovery bundle of a control-plane node. */
   etcdMachine: defineEndpoint({

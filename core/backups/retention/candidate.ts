@@ -23,6 +23,10 @@ export interface RetentionCandidate {
    * been partitioned.
    */
   readonly confirmed: boolean;
+  /** Whether a majority of the members had the same data. If not, the snapshot may hold a corrupt value. */
+  readonly isAgreed?: boolean;
+  /** Whether another member is known to have had other data. */
+  readonly isDisputed?: boolean;
   /** How much data the snapshot holds. */
   readonly contentStats: SnapshotContentStats;
   /** Undefined if the snapshot has no recovery bundle. */

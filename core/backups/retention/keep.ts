@@ -94,6 +94,11 @@ function findSafeguards(newestFirst: readonly RetentionCandidate[]): ReadonlyMap
   const newestComplete =
     newest?.isBundleComplete === false ? bestSnapshots.find(({ isBundleComplete }) => isBundleComplete) : undefined;
   if (newestComplete !== undefined) safeguards.set(newestComplete, 'the newest with a complete recovery bundle');
+  // Without any agreed snapshot, as after an upgrade, the last one from before a dispute is the best there is.
+  const newestAgreed =
+    bestSnapshots.find(({ isAgreed }) => isAgreed) ?? bestSnapshots.find(({ isDisputed }) => isDisputed !== true);
+  if (newestAgreed !== undefined)
+    safeguards.set(newestAgreed, 'the newest that is least likely to have corrupt values');
   if (newestConfirmed !== undefined) safeguards.set(newestConfirmed, 'the newest known to have every write');
   if (newest !== undefined) safeguards.set(newest, newestReason);
   return safeguards;
@@ -153,6 +158,7 @@ export function findDuplicateScheduledBackups<Snapshot extends RetentionCandidat
         Number(b.confirmed) - Number(a.confirmed) ||
         Number(isFarSmaller(a, b)) - Number(isFarSmaller(b, a)) ||
         countCaKeys(b) - countCaKeys(a) ||
+        Number(b.isAgreed === true) - Number(a.isAgreed === true) ||
         (b.orderMs ?? 0) - (a.orderMs ?? 0) ||
         (a.name < b.name ? -1 : 1),
     );

@@ -325,6 +325,8 @@ function toCandidate<Entry extends CatalogSnapshot>({
     cluster: manifest.cluster,
     verified: manifest.verified !== undefined,
     confirmed: isQuorumConfirmed(manifest),
+    isAgreed: manifest.compared?.result === 'agrees',
+    isDisputed: manifest.compared?.result === 'disputed',
     contentStats: manifest,
     isBundleComplete:
       bundle && (bundle.whyNoKeys ?? bundle.whyIncomplete ?? bundle.scope?.missingEtcdMachines) === undefined,

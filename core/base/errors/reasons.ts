@@ -112,7 +112,7 @@ export const reasons = [
   'declaration-outdated', 'declaration-unread', 'declared', 'increment-incomplete', 'increment-of-another-history',
   'manifest-missing', 'member-outside', 'newest-verified', 'no-snapshot', 'no-verified-snapshot', 'schedule-changed',
   'settings-outdated', 'snapshot-altered', 'snapshot-altered-by-store', 'snapshot-in-use', 'snapshots-not-deleted',
-  'unknown-answer', 'unknown-schedule', 'which-latest', 'whose-latest',
+  'machine-changed', 'unknown-answer', 'unknown-schedule', 'which-latest', 'whose-latest',
   // Drills
   'drill-busy', 'drill-differs', 'drill-held', 'drill-no-room', 'drill-unreadable', 'no-api-server-program',
   'no-private-network', 'scratch-api-server-failed', 'too-many-open',

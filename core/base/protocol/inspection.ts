@@ -271,6 +271,9 @@ export const nodeDetails = v.object({
 export type NodeDetails = v.InferOutput<typeof nodeDetails>;
 
 export const keySpaceHash = v.object({
+  /** The member that answered. */
+  memberId: v.optional(v.string()),
+  etcdClusterId: v.optional(v.string()),
   revision: nonNegativeInt,
   hash: v.number(),
   /** -1 if etcd has never compacted. */

@@ -1,12 +1,15 @@
 import { EventEmitter, once } from 'node:events';
 import { checkPages, type PageCheckResult, type PageCheckListener } from '../../data/database/check-pages.ts';
+import { memberDamagedFailure } from '../../data/database/member-damaged.ts';
+import type { KeySpaceHash } from '../../base/protocol/inspection.ts';
 import { asFailure, Failure, messageOf } from '../../base/errors/failure.ts';
 import { openFile, type RandomAccessSource } from '../../base/files/source.ts';
 import { BufferRing } from '../../base/protocol/block-buffers.ts';
 import { DatabaseCopy } from './database-copy.ts';
 import { describeSnapshotSource } from './describe-source.ts';
 import { openLiveDatabase } from './live-database.ts';
-import type { MemberEndpoint } from './member-client.ts';
+import { MemberClient, type MemberEndpoint } from './member-client.ts';
+import { memberNotRespondingFailure } from './silent-member.ts';
 import { brokenStreamFailure, streamSnapshot } from './snapshot-stream.ts';
 
 const pieceBytes = 128 * 1024;
@@ -28,6 +31,27 @@ export async function checkMemberDatabase(
     const { done, value } = await stream.next();
     if (done === true) return value;
   }
+}
+
+/**
+ * Has a member hash its keys and values up to a revision. Checks the pages first, because hashing reads every page and
+ * etcd crashes on a damaged one.
+ * @throws {Failure} `member-damaged`, `etcd-silent`.
+ */
+export async function hashMember(
+  endpoint: MemberEndpoint,
+  { node, revision, timeoutMs }: { readonly node: string; readonly revision: number; readonly timeoutMs: number },
+  signal: AbortSignal,
+): Promise<KeySpaceHash> {
+  // Ignore errors here: if etcd doesn't respond, the `hashKv` call below reports that.
+  const verdict = await checkMemberDatabase(endpoint, node, signal).catch(() => undefined);
+  signal.throwIfAborted();
+  if (verdict !== undefined && 'damage' in verdict) throw memberDamagedFailure(node, verdict.damage);
+  using client = new MemberClient(endpoint);
+  const { header, hash, compactRevision } = await client.hashKv(revision, timeoutMs).catch((error: unknown) => {
+    throw memberNotRespondingFailure(error, node);
+  });
+  return { memberId: header.memberId, etcdClusterId: header.clusterId, revision, hash, compactRevision };
 }
 
 /**

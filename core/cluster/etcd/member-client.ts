@@ -1,4 +1,5 @@
 import type { FileHandle } from 'node:fs/promises';
+import type * as v from 'valibot';
 import { advise, exitCode, Failure } from '../../base/errors/failure.ts';
 import { decode } from '../../base/protocol/decode.ts';
 import { GrpcError, grpcStatus, type GrpcTarget } from '../grpc/session.ts';
@@ -223,7 +224,7 @@ export class MemberClient implements Disposable {
    * The hash of this member's key space up to a revision. Hashes are comparable only if the compacted revisions are
    * equal too.
    */
-  async hashKv(revision: number, timeoutMs: number): Promise<{ hash: number; compactRevision: number }> {
+  async hashKv(revision: number, timeoutMs: number): Promise<v.InferOutput<typeof hashReply>> {
     const hashAt = (targetRevision: number) =>
       this.#call(hashReply, 'Maintenance', 'HashKV', { revision: String(targetRevision) }, timeoutMs);
     try {

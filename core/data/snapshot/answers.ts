@@ -65,6 +65,11 @@ export function keepAfterAllId(head: NamedBackup): string {
   return buildAnswerId('intended', ['keep', backupDigest(head)]);
 }
 
+/** The answer ID with which the owner confirms that an agent's new machine or address belongs to the cluster. */
+export function newMachineId(change: unknown): string {
+  return buildAnswerId('ours', ['machine', change]);
+}
+
 export function isAdoptionId(id: string): boolean {
   return id.startsWith('ours-');
 }

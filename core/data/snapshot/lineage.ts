@@ -14,6 +14,7 @@ type LastNumbers = BackupLineage['ancestors'];
 const maxWritersInManifest = 32;
 const maxWriters = 1_000;
 const maxHeads = 200;
+const maxKeys = 200;
 
 /** The latest full backup, or the latest increment, that a schedule has written to a store. */
 const backupHeadSchema = v.object({
@@ -29,6 +30,10 @@ const backupHeadSchema = v.object({
 });
 export type BackupHead = v.InferOutput<typeof backupHeadSchema>;
 export type BackupSeries = Pick<BackupHead, 'store' | 'node' | 'schedule' | 'isIncrement'>;
+
+/** When the first backup was encrypted to a set of recipients, given by its hash, and when a key last opened one. */
+const keyRecord = v.object({ recipients: v.string(), since: isoTimeString, openedAt: v.optional(isoTimeString) });
+type KeyRecord = v.InferOutput<typeof keyRecord>;
 
 /** What a cluster's agents know about the backups that the cluster wrote or inherited. */
 export const backupHistory = v.object({
@@ -68,6 +73,7 @@ export const backupHistory = v.object({
    */
   foundLaterAt: v.optional(isoTimeString),
   answers: v.optional(v.array(answer)),
+  keys: v.optional(v.array(keyRecord)),
 });
 export type BackupHistory = v.InferOutput<typeof backupHistory>;
 
@@ -83,6 +89,7 @@ export function mergeHistories(left: BackupHistory, right: BackupHistory): Backu
   const setBackBefore = Math.max(left.setBackBefore ?? 0, right.setBackBefore ?? 0);
   const adoptionEntries = [...Object.entries(left.adopted), ...Object.entries(right.adopted)];
   const answers = mergeAnswers([...(left.answers ?? []), ...(right.answers ?? [])]);
+  const keys = mergeKeys([...(left.keys ?? []), ...(right.keys ?? [])]);
   const sortedTimes = (field: 'beganAt' | 'foundLaterAt') =>
     [left, right].flatMap((history) => history[field] ?? []).sort();
   return {
@@ -102,7 +109,24 @@ export function mergeHistories(left: BackupHistory, right: BackupHistory): Backu
       foundLaterAt: sortedTimes('foundLaterAt').at(-1),
     }),
     ...(answers.length === 0 ? {} : { answers }),
+    ...(keys.length === 0 ? {} : { keys }),
   };
+}
+
+/** Keeps each key's earliest start and latest use. */
+function mergeKeys(keys: readonly KeyRecord[]): KeyRecord[] {
+  const sortKey = ({ recipients, since, openedAt = since }: KeyRecord) => `${openedAt} ${recipients}`;
+  return [...Map.groupBy(keys, ({ recipients }) => recipients)]
+    .map(([recipients, records]) => {
+      const [since = ''] = records.map((record) => record.since).sort();
+      const openedAt = records
+        .flatMap((record) => record.openedAt ?? [])
+        .sort()
+        .at(-1);
+      return { recipients, since, ...omitUndefined({ openedAt }) };
+    })
+    .sort((a, b) => (sortKey(a) < sortKey(b) ? 1 : -1))
+    .slice(0, maxKeys);
 }
 
 function mergeDecisions(left: BackupHistory['decided'], right: BackupHistory['decided']): BackupHistory['decided'] {

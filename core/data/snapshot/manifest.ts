@@ -71,6 +71,18 @@ export const dataLoss = v.object({
 export const bundleCaKeys = v.record(v.string(), v.boolean());
 export type BundleCaKeys = v.InferOutput<typeof bundleCaKeys>;
 
+/**
+ * The result of comparing a member's data with the other members'.
+ * - `agrees`: a majority of the voters has the same data.
+ * - `disputed`: another member has other data, and no majority shows which is right.
+ * - `unknown`: too few members could be compared.
+ */
+export const memberAgreement = v.object({
+  result: v.picklist(['agrees', 'disputed', 'unknown']),
+  why: v.optional(v.string()),
+});
+export type MemberAgreement = v.InferOutput<typeof memberAgreement>;
+
 /** What a backup is enough for, besides a restore. */
 export const backupScope = v.object({
   /** Whether `rebuild` accepts the backup with nothing else. */
@@ -142,6 +154,8 @@ const manifestFieldsSchema = v.object({
    * didn't run these checks.
    */
   pagesChecked: v.optional(v.boolean()),
+  /** Set if the agent tried to compare the member just before the backup. */
+  compared: v.optional(memberAgreement),
   /** Set if this snapshot holds far less data than the previous one. Names that snapshot and says what shrank. */
   holdsLess: v.optional(dataLoss),
   /**

@@ -1,5 +1,6 @@
 import { inLines, type Message } from '../../../core/base/errors/advice.ts';
 import { newestScheduleRecords, type ScheduleAssessment } from '../../../core/backups/assess.ts';
+import { testKeyStep } from '../../../core/backups/key-use.ts';
 import type { RunRecord } from '../../../core/backups/node-state.ts';
 import { describeScope } from '../../../core/backups/scope.ts';
 import {
@@ -11,7 +12,7 @@ import {
 import { exitCode, type ExitCode, advise } from '../../../core/base/errors/failure.ts';
 import { unknownScheduleFailure } from '../../backups/schedule/run-run.ts';
 import { fetchBackupStates } from '../../cluster/backup-states.ts';
-import type { CommandInput } from '../../connect/context.ts';
+import type { ClusterAccessFlags, CommandInput } from '../../connect/context.ts';
 import { reportedProblem, evidenceOf } from '../../diagnosis/restorable-text.ts';
 import { formatCount } from '../../report/format-count.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
@@ -20,6 +21,7 @@ import { renderTable, type Cell } from '../../report/table.ts';
 import type { Terminal } from '../../report/terminal.ts';
 import { joinMessageLines } from '../../report/text.ts';
 import { formatAge, formatDuration, formatSize } from '../../report/units.ts';
+import type { DecryptionKeyFlags } from '../../snapshot-source/flags.ts';
 
 /**
  * `schedule status`. Exits with 3 if the backups are at risk, or if a node is unreachable and so can't report on its
@@ -30,11 +32,24 @@ export async function runScheduleStatus({
   flags,
   context,
   open,
-}: CommandInput & { readonly name: string | undefined }): Promise<ExitCode> {
+}: CommandInput<ClusterAccessFlags & DecryptionKeyFlags & { readonly output?: string }> & {
+  readonly name: string | undefined;
+}): Promise<ExitCode> {
   const { terminal, signal } = context;
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
   using progress = new Progress(terminal, 'connecting to the cluster');
   const connection = await open();
+  if (flags.identity !== undefined) {
+    const { testKeyOfSchedules } = await import('../../backups/schedule/test-key.ts');
+    const { schedules } = judgeBackups((await fetchBackupStates(connection, signal)).states, Date.now(), {
+      only: name,
+    });
+    const storeContext = { flags, context, open: () => Promise.resolve(connection) };
+    await testKeyOfSchedules(
+      schedules.filter(({ paused }) => !paused || name !== undefined),
+      { flags, storeContext, progress },
+    );
+  }
   progress.wait(`asking ${formatCount(connection.nodes.length, 'node')}`);
   const { states, unreached: failuresByNode } = await fetchBackupStates(connection, signal);
   if (states.length === 0) for (const failure of failuresByNode.values()) throw failure;
@@ -48,6 +63,8 @@ export async function runScheduleStatus({
       newestScheduleRecords(states).map((schedule) => schedule.name),
     );
   }
+  // The agents see nothing wrong with such backups, but can't tell whether anybody could restore them.
+  for (const { kind, what } of problems) if (kind === 'backup-key-untested') terminal.doubt(what);
   if (format === 'json' || format === 'yaml') {
     const unreachableNodes = [...failuresByNode].map(([node, { reason, message }]) => ({ node, reason, message }));
     const document = {
@@ -105,8 +122,25 @@ export function formatScheduleStatus(
   const headline = `${terminal.paint(verdictStyles[assessment.verdict], verdictText(assessment))}; ${latestBackupText}`;
   const [scope, ...reasons] = assessment.scope === undefined ? [] : describeScope(assessment.scope);
   const scopeLines = scope === undefined ? [] : [`The backups are ${scope}`, ...reasons.map((why) => `  ${why}`)];
-  const blocks = [[headline], table, scopeLines, ...problemBlocks(assessment, nowMs), scheduleNotes(schedules)];
+  const blocks = [
+    [headline],
+    table,
+    [...scopeLines, ...keyLines(assessment, formatAgeOf)],
+    ...problemBlocks(assessment, nowMs),
+    scheduleNotes(schedules),
+  ];
   return inLines(blocks.filter((lines) => lines.length > 0).map(joinMessageLines));
+}
+
+/** Says when a key last opened a backup, unless a problem already does. */
+function keyLines({ schedules, problems }: BackupVerdict, formatAgeOf: (time: string) => string): Message[] {
+  return schedules.flatMap(({ name, key }) => {
+    if (key === null || problems.some(({ kind, schedule }) => kind === 'backup-key-untested' && schedule === name))
+      return [];
+    return key.openedAt === null
+      ? [`No key has opened a backup of ${name} yet`, advise`  next: ${testKeyStep(name)}`]
+      : `A key last opened a backup of ${name} ${formatAgeOf(key.openedAt)} ago`;
+  });
 }
 
 const verdictStyles = { restorable: 'green', pending: 'yellow', 'at-risk': 'red' } as const;
@@ -174,7 +208,10 @@ function problemBlocks(assessment: BackupVerdict, nowMs: number): Message[][] {
 
 /** Notes about conditions that don't put the backups at risk. */
 function scheduleNotes(schedules: readonly ScheduleAssessment[]): string[] {
-  return schedules.flatMap(({ name, paused, held: blockers, unheard: failedNotifications, overSize }) => [
+  return schedules.flatMap(({ name, paused, held: blockers, unheard: failedNotifications, overSize, lastSuccess }) => [
+    ...(lastSuccess?.compared?.result === 'unknown'
+      ? [`${name}: the last backup was not compared with the other members: ${lastSuccess.compared.why}`]
+      : []),
     ...(overSize === undefined ? [] : [`${name}: ${overSize}`]),
     ...failedNotifications.map(({ node, why }) => `${name}: ${node} could not notify ${why}`),
     ...(paused ? [] : blockers).map(({ node, why }) => `${name}: ${node} would reject the next one: ${why}`),

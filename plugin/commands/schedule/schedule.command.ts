@@ -1,5 +1,6 @@
 import { defineGroup, defineCommand } from '../../command-line/command.ts';
 import { multiValueFlag, outputFlag } from '../../command-line/flags.ts';
+import { splitFiles } from '../../command-line/lists.ts';
 import { scheduleArgument, setCommandFlags } from './shared-flags.ts';
 
 const listCommand = defineCommand({
@@ -27,7 +28,7 @@ const runCommand = defineCommand({
   name: 'run',
   summary: 'Run a scheduled backup now',
   details:
-    'Afterwards applies the retention rules, and names the backups that they delete.\n\nWith --accept, first answers a question from schedule status: whether earlier backups are yours, or whether a loss of data was intended. The new backup records the answer, and nothing is deleted.',
+    'Afterwards applies the retention rules, and names the backups that they delete.\n\nWith --accept, first answers a question from schedule status: whether earlier backups or a changed machine are yours, or whether a loss of data was intended. The new backup records the answer, and nothing is deleted.',
   arguments: scheduleArgument,
   flags: {
     '--accept <id>': multiValueFlag('Answer a question about the backups, with an ID from schedule status'),
@@ -76,17 +77,22 @@ A snapshot stays as long as any of the --keep and --max rules keeps it. Without 
 const statusCommand = defineCommand({
   name: 'status',
   summary: 'Show whether the backups can be restored, and what failed',
-  details: 'Shows the last and the next backup of each schedule, the last error, and the last drill.',
+  details:
+    'Shows the last and the next backup of each schedule, the last error, the last drill, and when a key last opened a backup. Test your key with --identity at least every 90 days; that reads only the start of the newest backup.',
   arguments: { '[name]': 'Only this schedule; default: all' },
-  flags: outputFlag('json or yaml'),
+  flags: {
+    '--identity <file>': multiValueFlag('Test this age key on the newest backup; it stays on this machine', splitFiles),
+    ...outputFlag('json or yaml'),
+  },
   examples: {
     'Check the backups': 'kubectl etcd schedule status',
+    'Check that your key opens them': 'kubectl etcd schedule status --identity key.txt',
     'Check them from a monitoring system': 'kubectl etcd schedule status -o json',
   },
   anyRole: true,
   exits: {
     done: 'a recent backup can be restored, or the first one is not due yet',
-    degraded: 'the backups have a problem, no schedule takes any, or an agent does not answer',
+    degraded: 'the backups have a problem, their key is untested, no schedule takes any, or an agent does not answer',
   },
   run: async (input, { name }) => (await import('./run-status.ts')).runScheduleStatus({ ...input, name }),
 });

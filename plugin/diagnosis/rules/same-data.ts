@@ -232,7 +232,7 @@ function planCorrection(
   };
 }
 
-// Reports a member whose database failed the page check. Such a member looks healthy until etcd reads the bad page.
+// Reports a member whose database failed a backup's checks. Such a member looks healthy until etcd reads the bad part.
 
 export const memberDamagedRule: Rule = (cluster) =>
   cluster.nodes.flatMap(({ name, backups }): Findings => {
@@ -247,7 +247,7 @@ export const memberDamagedRule: Rule = (cluster) =>
       what: `the database on ${name} is damaged`,
     } as const;
     const justification = justifiedBy('data-damaged', `found at ${foundAt}: ${why}`);
-    const evidence = [...justification.seen, 'etcd may crash or return wrong data when it reads that page'];
+    const evidence = [...justification.seen, 'etcd may crash or return wrong data when it reads the damaged part'];
     const checkDiskStep = { on: name, note: 'check the disk', run: 'journalctl -k -p err' };
     // Without a member list we can't tell whether a restore is needed. The quorum findings give that advice.
     if (cluster.respondingNodes.length === 0) return { ...finding, where: [name], evidence, commands: [checkDiskStep] };

@@ -22,7 +22,8 @@ const ago = (minutes: number) => new Date(nowMs - minutes * 60_000).toISOString(
 const schedule = { ...hourly, keep: { last: 3 }, at: ago(600) };
 const failure = { reason: 'store-forbidden', what: 'no permission' } as const;
 const unclaimed = [{ name: 'x.db', node: 'cp3', writer: '0123456789ab', number: 9 }];
-const month = 30 * 24 * 60;
+const day = 24 * 60;
+const month = 30 * day;
 
 function run(minutes: number, more: Partial<RunRecord> = {}): RunRecord {
   const times = { tick: ago(minutes), startedAt: ago(minutes), endedAt: ago(minutes) };
@@ -43,6 +44,13 @@ function state(more: Partial<BackupState> = {}): BackupState {
 
 function asked(kind: StoreQuestion['kind']): Partial<BackupState> {
   return { schedules: checked({ questions: [{ kind, name: 'x.db', node: 'cp1', isSigned: true }] }) };
+}
+
+function withKey(times: { since: string; openedAt?: string }, recipients = 'current'): Partial<BackupState> {
+  return {
+    schedules: checked({ recipients: 'current' }),
+    history: { ...emptyHistory, keys: [{ recipients, ...times }] },
+  };
 }
 
 function skipped(work: string, of: string): Partial<BackupState> {
@@ -93,6 +101,22 @@ test.each<[what: string, more: Partial<BackupState>, kind: BackupProblemKind]>([
     },
     'work-held-back',
   ],
+  [
+    'a clone',
+    { machineChange: { differences: ['its hardware UUID has changed'], id: 'ours-1' } },
+    'backup-machine-changed',
+  ],
+  [
+    'a disputed backup that only uncompared ones have followed',
+    { runs: [run(20, { compared: { result: 'unknown' } }), run(80, { compared: { result: 'disputed', why: 'cp2' } })] },
+    'backup-disputed',
+  ],
+  ['a key that has never opened a backup', withKey({ since: ago(2 * day) }), 'backup-key-untested'],
+  [
+    'a key that was last used long ago',
+    withKey({ since: ago(200 * day), openedAt: ago(91 * day) }),
+    'backup-key-untested',
+  ],
   ['a wrong clock', { now: ago(-60) }, 'backup-clock-wrong'],
   ['another cluster in etcd', { otherClusterUid: 'uid-2' }, 'backup-of-other-cluster'],
   [
@@ -106,7 +130,7 @@ test.each<[what: string, more: Partial<BackupState>, kind: BackupProblemKind]>([
 ])('%s is reported everywhere', async (_what, more, kind) => {
   const backups = state(more);
   const assessment = judgeBackups([backups], nowMs);
-  const verdict = kind === 'work-held-back' ? 'restorable' : 'at-risk';
+  const verdict = kind === 'work-held-back' || kind === 'backup-key-untested' ? 'restorable' : 'at-risk';
   expect([assessment.verdict, ...assessment.problems.map((problem) => problem.kind)]).toEqual([verdict, kind]);
   const what = assessment.problems[0]?.what ?? '';
 
@@ -238,6 +262,31 @@ test('reports a declaration that the agents ignore, but not a node that cannot r
   expect(kinds({ readAt, problem }, {})).toEqual(['backup-declaration-ignored']);
   expect(kinds({ problem }, {})).toEqual(['backup-declaration-ignored']);
   expect(kinds({ problem }, { readAt })).toEqual([]);
+});
+
+test.each<[string, Partial<BackupState>[], string]>([
+  ['a new key', [withKey({ since: ago(60) })], 'schedule status main --identity FILE'],
+  [
+    'a key whose test only one node has heard of',
+    [withKey({ since: ago(month) }), withKey({ since: ago(5), openedAt: ago(5) })],
+    'A key last opened a backup of main 5m',
+  ],
+  ['an untested key that was replaced', [withKey({ since: ago(month) }, 'earlier')], 'on time'],
+  [
+    'a dispute that an agreed backup has followed',
+    [{ runs: [run(20, { compared: { result: 'agrees' } }), run(80, { compared: { result: 'disputed' } })] }],
+    'on time',
+  ],
+  [
+    "a backup that couldn't be compared",
+    [{ runs: [run(20, { compared: { result: 'unknown', why: 'cp2 is off' } })] }],
+    'not compared with the other members: cp2 is off',
+  ],
+])('%s is no problem', (_what, states, text) => {
+  const assessment = judgeBackups(states.map(state), nowMs);
+  expect(assessment).toMatchObject({ verdict: 'restorable', problems: [] });
+  const terminal = { widthColumns: 200, paint: (_style: unknown, words: string) => words };
+  expect(String(formatScheduleStatus(assessment, nowMs, terminal))).toContain(text);
 });
 
 test('a skipped defragmentation is no longer reported once it is turned off', () => {

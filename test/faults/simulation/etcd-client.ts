@@ -127,11 +127,12 @@ export class SimulatedClient implements Client {
   });
 
   hashKv = outsideWithin(async (revision: number, timeoutMs: number) => {
-    const { held } = await this.#reached(timeoutMs);
+    const etcd = await this.#reached(timeoutMs);
+    const { held } = etcd;
     if (revision > (held.commit?.revision ?? 0)) {
       throw new GrpcError(grpcStatus.outOfRange, 'etcdserver: mvcc: required revision is a future revision');
     }
-    return { hash: hashAt(held.commit, revision), compactRevision: -1 };
+    return { header: headerOf(etcd), hash: hashAt(held.commit, revision), compactRevision: -1 };
   });
 
   alarms = outsideWithin(async (timeoutMs: number): Promise<readonly RaisedAlarm[]> => {

@@ -41,6 +41,11 @@ const backupFindings: Record<BackupProblemKind, string> = {
     'Backups from an earlier installation or history never expire. The current backups are not affected.',
   'backup-not-encrypted':
     'A store has no key, and nobody has chosen plain text for it. Its backups go on, [unencrypted](encryption.md#stores-without-a-key).',
+  'backup-machine-changed':
+    'An agent runs on another machine or address than before, as in a clone. The agents delete no backups until you answer.',
+  'backup-disputed': 'The members had different data at a backup, and no majority shows which is right.',
+  'backup-key-untested':
+    'No key has opened an encrypted backup in the last 90 days, or since the key was set over a day ago.',
   'backup-of-other-cluster':
     'The schedules have stopped because etcd now holds a different cluster, for example after a new `kubeadm init`.',
   'backup-declaration-ignored':

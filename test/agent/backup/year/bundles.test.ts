@@ -10,6 +10,7 @@ import { dayMs, hourMs } from './simulated-time.ts';
 
 jest.unstable_mockModule('node:fs/promises', () => ({ ...files, ...quickDisk }));
 const { makeKeys } = await import('./play.ts');
+const { testKey } = await import('./owner.ts');
 const worlds = await import('./world.ts');
 
 test('the verdict is red while rebuild would refuse the bundle, and the agents replace it once they can', async () => {
@@ -27,6 +28,7 @@ test('the verdict is red while rebuild would refuse the bundle, and the agents r
   await world.pass(1.5 * dayMs);
   // The simulation's snapshots have no objects to read, and sound files alone must not promise a rebuild.
   expect(judge.verdict).toMatchObject({ verdict: 'restorable', scope: undefined });
+  await testKey(world);
   const complete = storedNames();
   const count = ledger.backups.length;
 

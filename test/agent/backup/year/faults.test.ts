@@ -15,7 +15,9 @@ jest.unstable_mockModule('node:fs/promises', () => ({ ...files, ...quickDisk }))
 const { eventKinds } = await import('./events.ts');
 const { dailyBackups, happen } = await import('./stories.ts');
 const { EtcdData, firstData } = await import('./busy-member.ts');
-const { recover } = await import('./owner.ts');
+const { recover, testKey } = await import('./owner.ts');
+const { never } = await import('./simulated-agent.ts');
+const { sendAnswers } = await import('../../../../plugin/backups/schedule/run-run.ts');
 const { makeKeys } = await import('./play.ts');
 const worlds = await import('./world.ts');
 
@@ -47,6 +49,28 @@ test("setting the clocks back doesn't stretch the time between two backups", asy
   expect(world.ledger.backups).toHaveLength(3);
   await world.pass(dayMs);
   expect(world.judge.violations).toEqual([]);
+});
+
+test.each([1, 3])('a clone of %i machines backs up, but deletes nothing until its owner answers', async (size) => {
+  using world = await dailyBackups(size, { keep: { last: 1 } });
+  const original = world.ledger.backups.at(-1)?.name;
+  world.production.stop();
+  // The original is gone, so the right answer is "ours".
+  world.production.machines = world.production.machines.map((machine) => ({
+    ...world.production.copyMachine(machine),
+    hardwareId: `another ${machine.name}`,
+  }));
+  await world.production.start();
+  await world.pass(3 * dayMs);
+  expect(world.bucket.names.filter((name) => name.endsWith('.db'))).toHaveLength(4);
+  expect(world.judge.verdict?.problems.map(({ kind }) => kind)).toEqual(['backup-machine-changed']);
+  const ids = (await world.production.states()).flatMap(({ machineChange }) => machineChange?.id ?? []);
+  await sendAnswers(world.production.connection, { schedule: 'main', ids }, never);
+  await world.pass(6 * dayMs);
+  expect(world.bucket.names).toContain(original);
+  await world.pass(3 * dayMs);
+  expect(world.bucket.names).not.toContain(original);
+  expect(world.judge.verdict?.problems).toEqual([]);
 });
 
 test("a clone is noticed although its clock is behind production's", async () => {
@@ -323,6 +347,7 @@ test('without the control-plane node, backups go on, and the verdict reports the
   using world = await withExternalEtcd(0);
   const { production, ledger, judge } = world;
   const count = ledger.backups.length;
+  await testKey(world);
   production.stop(production.machines.slice(0, 1));
   await world.pass(dayMs);
   expect(ledger.backups).toHaveLength(count + 1);

@@ -52,7 +52,7 @@ interface Latest {
 }
 
 /** Problems that don't say that a restore may fail. */
-const sideIssues: ReadonlySet<string> = new Set(['backup-retention-failed']);
+const sideIssues: ReadonlySet<string> = new Set(['backup-retention-failed', 'backup-key-untested']);
 /** How long a copy of the cluster may be silent before it counts as destroyed. */
 export const copySilenceMs = 35 * dayMs;
 const graceMs = 7 * dayMs;
@@ -130,6 +130,7 @@ export class Judge {
     const backup = ledger.backups.findLast(({ objects }) => objects.includes(object));
     if (backup === undefined || !ledger.isStored(backup)) return;
     const did = `${cluster.label}/${machine.name} deleted ${backup.name}`;
+    if (cluster.label === 'clone') return this.report(2, `${did}, although it is a clone`);
     const history = ledger.historyOf(cluster);
     if (!history.includes(backup)) {
       return this.report(2, `${did}, which ${backup.writer.label} wrote in another history`);

@@ -5,6 +5,7 @@ import { scheduleApi } from '../../../../core/api/routes/backups.ts';
 import { catchFailure, Failure } from '../../../../core/base/errors/failure.ts';
 import { sendAnswers } from '../../../../plugin/backups/schedule/run-run.ts';
 import { shareBackupHistory } from '../../../../plugin/cluster/backup-states.ts';
+import { reportKeyUse } from '../../../../plugin/stores/report-key-use.ts';
 import { never } from './simulated-agent.ts';
 import { copySilenceMs } from './judge.ts';
 import { dayMs, minuteMs } from './simulated-time.ts';
@@ -49,6 +50,7 @@ export async function recover(world: World, { waitsOutDelays = false } = {}): Pr
 async function followAdvice(world: World): Promise<void> {
   const { judge } = world;
   for (let round = 0; judge.violations.length === 0; round += 1) {
+    await testKey(world);
     const { problems = [] } = judge.verdict ?? {};
     if (problems.length === 0) return;
     const steps = distinctSteps(problems.flatMap(({ next }) => next));
@@ -61,6 +63,12 @@ async function followAdvice(world: World): Promise<void> {
     await world.afterEvent();
     await world.pass(6 * minuteMs);
   }
+}
+
+/** The owner has every key, and tests the current one whenever they look at the backups. */
+export async function testKey({ production, ledger }: World): Promise<void> {
+  const backup = ledger.historyOf(production).at(-1);
+  if (backup !== undefined) await catchFailure(reportKeyUse(backup.manifest, production.connection, never));
 }
 
 /** Reverted machines have the store's earlier URL or credentials, and perhaps an earlier key. */

@@ -84,7 +84,8 @@ export class ScheduledAgents {
   }
 
   newMachine(name: string): Machine {
-    return { name, stateDirectory: mkdtempSync(join(this.#around.directory, name)), aheadMs: 0 };
+    const stateDirectory = mkdtempSync(join(this.#around.directory, name));
+    return { name, stateDirectory, hardwareId: `${this.label} ${name}`, aheadMs: 0 };
   }
 
   /** A machine that is switched off, with a copy of the disk or of one folder. */

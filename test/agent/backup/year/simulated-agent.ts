@@ -31,6 +31,8 @@ import { minuteMs, onMachine, type MachineClock, type SimulatedTime } from './si
 export interface Machine extends MachineClock {
   readonly name: string;
   readonly stateDirectory: string;
+  /** A revert keeps it, and a clone gets its own. */
+  readonly hardwareId: string;
   operation?: DataReplacement | undefined;
   /** Its agent can't reach the other agents. */
   isIsolated?: boolean;
@@ -211,7 +213,11 @@ export class SimulatedAgent {
       onRead(content);
       return Promise.resolve(stream);
     };
+    Object.assign(this.backups.comparer, {
+      compare: () => Promise.resolve({ result: hasQuorum() ? 'agrees' : 'unknown' }),
+    });
     Object.assign(this.backups, {
+      readMachine: () => Promise.resolve({ hardwareId: this.#machine.hardwareId, addresses: [], etcdAddresses: [] }),
       openSnapshot: () => open(),
       openIncrement: (...[, , before]: Parameters<BackupService['openIncrement']>) => open(before),
       role: () => Promise.resolve(hasQuorum() ? 'follower' : 'no leader'),

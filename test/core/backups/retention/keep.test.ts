@@ -23,6 +23,8 @@ const snapshots = (text: string): RetentionCandidate[] =>
       cluster: words.includes('other') ? { name: 'prod', uid: 'u-2' } : cluster,
       verified: words.includes('v'),
       confirmed: !words.includes('cut'),
+      isAgreed: words.includes('agreed'),
+      isDisputed: words.includes('disputed'),
       contentStats: holdingOf(Number(/keys=(\d+)/.exec(line)?.[1] ?? 100)),
     };
   });
@@ -33,6 +35,14 @@ const kept = (text: string, rules: RetentionRules, inUse: readonly string[] = []
   selectRetained(snapshots(text), rules, { nowMs, cluster, inUse: new Set(inUse) })
     .keep.map(({ snapshot }) => snapshot.name)
     .join('; ');
+
+test.each([
+  ['21 v; 20 v disputed; 19 v agreed; 18 v agreed', '21 v; 19 v agreed'],
+  ['21 v disputed; 20 v disputed; 19 v; 18 v', '21 v disputed; 19 v'],
+  ['21 v agreed; 20 v agreed; 19 v', '21 v agreed'],
+])("snapshots that the members don't agree on never replace all others: %s", (text, expected) => {
+  expect(kept(text, { last: 1 })).toBe(expected);
+});
 
 const hours = '21T11 v; 21T10:30 v; 21T10 v; 21T09 v; 20T23 v; 20T22 v; 16T01 v; 15T01 v; 09T01 v; 02T01 v';
 

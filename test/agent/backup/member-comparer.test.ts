@@ -1,0 +1,45 @@
+import { expect, test } from '@jest/globals';
+import { collectVotes } from '../../../agent/backup/member-comparer.ts';
+
+/**
+ * @param members one word for each member, ours first: its hash, or `-` if it is down. A suffix marks a member that has
+ * just compacted (`c`), that always has another compaction (`C`), a learner (`l`), or one of another cluster (`x`).
+ */
+async function vote(members: string) {
+  const words = members.split(' ');
+  const asked: string[] = [];
+  const hashOf = (node: string) => {
+    const word = words[Number(node.slice(1))] ?? '-';
+    const isCompacted = word.endsWith('C') || (word.endsWith('c') && !asked.includes(node));
+    asked.push(node);
+    const etcdClusterId = word.endsWith('x') ? 'other' : 'ours';
+    const hash = isCompacted ? 99 : Number.parseInt(word);
+    return { node, memberId: node, etcdClusterId, revision: 7, hash, compactRevision: isCompacted ? 5 : -1 };
+  };
+  const nodes = words.map((_, index) => `n${index}`);
+  const outcome = await collectVotes({
+    voters: nodes.filter((_, index) => words[index]?.endsWith('l') !== true),
+    peers: nodes.slice(1),
+    hashOwn: () => Promise.resolve(hashOf('n0')),
+    hashPeer: (node) => Promise.resolve(words[nodes.indexOf(node)] === '-' ? undefined : hashOf(node)),
+  });
+  return { ...outcome, asked: asked.join(' ') };
+}
+
+test.each<[what: string, members: string, expected: object]>([
+  ['stops at a majority', '1 1 1', { result: 'agrees', dissenters: [], asked: 'n0 n1' }],
+  ['names a member that differs', '1 2 1', { result: 'agrees', dissenters: ['n1'] }],
+  ['is outvoted', '2 1 1', { result: 'outvoted', why: 'its data differs from that of n1 and n2 at revision 7' }],
+  ['needs no member beyond the majority', '1 - 1', { result: 'agrees' }],
+  ['blames nobody if two differ and the third is down', '1 2 -', { result: 'disputed' }],
+  ['blames nobody in a cluster of two', '1 2', { result: 'disputed' }],
+  ['blames nobody if all differ', '1 2 3', { result: 'disputed' }],
+  ['counts a majority of all voters, not of those that answer', '2 1 1 - -', { result: 'disputed' }],
+  ['takes no minority for an agreement', '1 1 - - -', { result: 'unknown' }],
+  ['gives a learner no vote', '1l 1 2 2', { result: 'outvoted' }],
+  ["ignores another cluster's members", '1 2x 2x', { result: 'unknown' }],
+  ['starts again after a compaction', '1 1c 1c', { result: 'agrees', dissenters: [], asked: 'n0 n1 n2 n0 n1' }],
+  ['never compares across compactions', '1 1C 1C', { result: 'unknown' }],
+])('%s: %s', async (_what, members, expected) => {
+  expect(await vote(members)).toMatchObject(expected);
+});
