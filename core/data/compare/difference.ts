@@ -133,7 +133,12 @@ function addToCount(counter: Count, name: string): void {
   if (counter.examples.length < maxExamples) counter.examples.push(decodeUtf8(name));
 }
 
-/** Names are normally ASCII; other bytes are shown as UTF-8. */
+/** Longer than any name that Kubernetes allows. etcd allows keys of over a megabyte. */
+const maxNameBytes = 400;
+const shownBytesOfLongName = 80;
+
+/** Names are normally ASCII; other bytes are shown as UTF-8. A huge name is cut, and says so. */
 function decodeUtf8(bytes: string): string {
-  return Buffer.from(bytes, 'latin1').toString('utf8');
+  if (bytes.length <= maxNameBytes) return Buffer.from(bytes, 'latin1').toString('utf8');
+  return `${decodeUtf8(bytes.slice(0, shownBytesOfLongName))}... (${bytes.length} bytes)`;
 }

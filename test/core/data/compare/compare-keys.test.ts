@@ -237,6 +237,13 @@ describe('keys that differ', () => {
     expect(counter.finish()).toMatchObject({ groups: [{ resource: 'pods' }], others: { keys: 1 } });
   });
 
+  test('are cut if they are huge, and say so', () => {
+    const counter = new KeyDiffCounter();
+    for (const prefix of ['/', '/registry/pods/shop/', '/registry/pods/']) counter.add(prefix + 'x'.repeat(1_500_000));
+    expect(JSON.stringify(counter.finish()).length).toBeLessThan(1000);
+    expect(counter.finish().others.examples).toEqual([expect.stringMatching(/^\/x+\.\.\. \(1500001 bytes\)$/)]);
+  });
+
   test('keep their namespace although Events have changed in many others', () => {
     const counter = new KeyDiffCounter({ maxGroups: 100 });
     for (let at = 0; at < 100; at += 1) counter.add(`/registry/events/n${at}/x`);
