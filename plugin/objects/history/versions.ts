@@ -5,6 +5,7 @@ import { decodeObject, metadataOf, type StoredObject } from '../../../core/data/
 import { decodeKeyAsUtf8 } from '../../keys/reader.ts';
 import { listFieldDifferences, redactSecretChanges, withCopiedFields, type ObjectToApply } from '../put-back-form.ts';
 import { formatAge, formatTime } from '../../report/units.ts';
+import { fieldManagerOf } from './field-manager.ts';
 import type { KeyHistoryTimeline, KeyVersion, HistorySource } from './timeline.ts';
 
 /** Scripts rely on this format, so fields may be added but never changed or removed. Unknown values are null. */
@@ -22,6 +23,7 @@ interface ChangeOrigin {
 export interface VersionRow extends ChangeOrigin {
   /** `earliest known` means that no source has an earlier version. */
   readonly event: 'created' | 'changed' | 'deletion requested' | 'deleted' | 'earliest known';
+  /** Null unless `managedFields` shows which client made this change. */
   readonly manager: string | null;
   readonly changes: readonly string[];
 }
@@ -66,14 +68,16 @@ export async function describeVersions(
     });
     const changes = object && oldObject ? changesBetween(oldObject, object) : [];
     if (storedObject && !object) changes.push('its value cannot be read');
-    if (previous?.version.value && timeline.knownUntil(previous.version, version) < version.revision - 1) {
-      changes.push('earlier versions may be missing');
-    }
+    const hasGap =
+      previous?.version.value !== undefined && timeline.knownUntil(previous.version, version) < version.revision - 1;
+    // After a gap, the changes may be those of several writes.
+    const isOneWrite = event === 'created' || (event === 'changed' && changes.length > 0 && !hasGap);
+    const manager = isOneWrite ? fieldManagerOf(object, oldObject) : undefined;
+    if (hasGap) changes.push('earlier versions may be missing');
     // Use the metadata's timestamp only if this write advanced it. A write that touches no manager's fields, such as a
     // deletion, leaves it unchanged.
     const metadataTimeMs = latestMetadataTimeMs(object);
     const hasExactTime = isNew || (event === 'changed' && metadataTimeMs > latestMetadataTimeMs(oldObject));
-    const manager = event === 'deletion requested' ? undefined : fieldManagerOf(object, oldObject, changes);
     const origin = originOf(timeline, version, hasExactTime && metadataTimeMs > 0 ? metadataTimeMs : undefined);
     if (index >= firstIndex) rows.push({ ...origin, event, manager: manager ?? null, changes });
     previous = { version, object };
@@ -177,38 +181,6 @@ export async function describeDeletions(
   return deletions
     .map(({ uid, row }): DeletionRow => ({ ...row, owner: topOwnerOf(uid) ?? null }))
     .sort((a, b) => (sortKey(a) < sortKey(b) ? -1 : 1));
-}
-
-/**
- * The field manager that made a change, or `A or B` if `managedFields` is ambiguous. That happens because its
- * timestamps are whole seconds, and a controller often writes in the same second as the user.
- * @param changes the output of `listFieldDifferences`.
- */
-export function fieldManagerOf(object: unknown, oldObject: unknown, changes: readonly string[]): string | undefined {
-  const getManagedFields = (value: unknown) => [getValueAtPath(value, ['metadata', 'managedFields']) ?? []].flat();
-  const entries = getManagedFields(object);
-  const latestTime = entries
-    .map((entry) => getStringAtPath(entry, 'time') ?? '')
-    .sort()
-    .at(-1);
-  // Identify entries by manager, subresource and time. An entry's field list is ignored, because it also changes when
-  // another manager takes over a field.
-  const entryKey = (entry: unknown) =>
-    ['manager', 'subresource', 'time'].map((name) => getStringAtPath(entry, name)).join();
-  const oldEntryKeys = new Set(getManagedFields(oldObject).map(entryKey));
-  const changedTopLevelFields = changes.map((change) => `f:${/^\w*/.exec(change)?.[0] ?? ''}`);
-  const heuristics: ((entry: unknown) => boolean)[] = [
-    (entry) => (getStringAtPath(entry, 'time') ?? '') === latestTime,
-    (entry) => !oldEntryKeys.has(entryKey(entry)),
-    (entry) => changedTopLevelFields.some((section) => getValueAtPath(entry, ['fieldsV1', section]) !== undefined),
-  ];
-  const likelyEntries = heuristics.reduce(
-    (candidates, matches) => (candidates.some(matches) ? candidates.filter(matches) : candidates),
-    entries,
-  );
-  return (
-    [...new Set(likelyEntries.flatMap((entry) => getStringAtPath(entry, 'manager') ?? []))].join(' or ') || undefined
-  );
 }
 
 interface SearchedSource {
