@@ -2,10 +2,11 @@ import { isUtf8 } from 'node:buffer';
 import { wrongUsage, exitCode, Failure, type ExitCode } from '../../core/base/errors/failure.ts';
 import { jsonText } from '../report/output.ts';
 import type { Terminal } from '../report/terminal.ts';
-import { toSingleLine } from '../report/text.ts';
+import { escapeInvisible, hasInvisibleCharacters } from '../report/text.ts';
 import { encodeKeyAsByteString, decodeKeyAsUtf8, type KeyReader, type KeyWithValue, type ListedKey } from './reader.ts';
 
 const linesPerBatch = 500;
+const base64Prefix = 'base64:';
 
 /** Streams one line per key, for `snapshot keys` and for `ls` and `get` of raw keys. */
 export async function listKeys(options: {
@@ -69,22 +70,37 @@ async function* generateKeyLines({
 }
 
 function formatKeyLine(key: ListedKey, value: string | undefined): string {
-  return value === undefined
-    ? toSingleLine(decodeKeyAsUtf8(key))
-    : `${toSingleLine(decodeKeyAsUtf8(key))}\t${toSingleLine(value)}`;
+  return value === undefined ? formatKey(key) : `${formatKey(key)}\t${quoteIfNeeded(value)}`;
+}
+
+/** A key on one line, in a form that no other key has: as it is, as a JSON string, or as `base64:...` if it isn't UTF-8. */
+export function formatKey({ key }: Pick<ListedKey, 'key'>): string {
+  if (/^[/\w][!-~]*$/.test(key) && !key.startsWith(base64Prefix)) return key;
+  const bytes = Buffer.from(key, 'latin1');
+  const isText = isUtf8(bytes) && !key.startsWith(base64Prefix);
+  return isText ? quoteIfNeeded(bytes.toString('utf8')) : base64Prefix + bytes.toString('base64');
+}
+
+/** Turns text into a JSON string if a line would lose or hide part of it, or if it could be mistaken for one. */
+export function quoteIfNeeded(text: string): string {
+  return /^["\s]|\s$|[\t\n]/.test(text) || hasInvisibleCharacters(text) ? escapeInvisible(JSON.stringify(text)) : text;
 }
 
 /** A key and its metadata, for `-o json`. */
 export function keyToJsonOutput(key: ListedKey, value: string | undefined): object {
   const { createRevision, modRevision, version, lease, valueBytes } = key;
-  // Binary keys also get the form that `put --hex` and `del --hex` accept.
-  const bytes = Buffer.from(key.key, 'latin1');
-  const keyHex = isUtf8(bytes) && !bytes.includes(0) ? undefined : bytes.toString('hex');
-  return { key: decodeKeyAsUtf8(key), keyHex, createRevision, modRevision, version, lease, valueBytes, value };
+  return { ...keyFields(key), createRevision, modRevision, version, lease, valueBytes, value };
 }
 
-/** Text as is; binary data as `base64:...`. */
+/** A key for `-o json`. A binary key also gets the form that `put --hex` and `del --hex` accept. */
+export function keyFields(key: Pick<ListedKey, 'key'>): { readonly key: string; readonly keyHex: string | undefined } {
+  const bytes = Buffer.from(key.key, 'latin1');
+  return { key: decodeKeyAsUtf8(key), keyHex: isUtf8(bytes) && !bytes.includes(0) ? undefined : bytes.toString('hex') };
+}
+
+/** Text as is; binary data, and text that starts like it, as `base64:...`. */
 export function formatKeyValue(value: Buffer): string {
   const text = value.toString('utf8');
-  return /^[^\p{Cc}\ufffd]*$/u.test(text.replaceAll(/[\t\n\r]/g, '')) ? text : `base64:${value.toString('base64')}`;
+  const isText = /^[^\p{Cc}\ufffd]*$/u.test(text.replaceAll(/[\t\n\r]/g, '')) && !text.startsWith(base64Prefix);
+  return isText ? text : base64Prefix + value.toString('base64');
 }

@@ -11,9 +11,12 @@ import { streamFormattedRows } from '../report/rows.ts';
 import type { Column } from '../report/table.ts';
 import type { Terminal } from '../report/terminal.ts';
 import { resolveCustomResource } from './custom-resources.ts';
+import { formatKey, keyFields, quoteIfNeeded } from './list-keys.ts';
 import { encodeKeyAsByteString, decodeKeyAsUtf8, type KeyReader, type ListedKey } from './reader.ts';
 
 interface Row extends ParsedObjectKey {
+  /** The whole key, if it isn't text. */
+  readonly keyHex?: string;
   readonly revision: number;
   /** The creation time in RFC 3339, or the reason why it is unknown. Absent if values aren't read. */
   readonly created?: string;
@@ -55,7 +58,7 @@ export async function listObjects(options: ListObjectsOptions): Promise<ExitCode
           format,
           terminal,
           columns: columnsFor,
-          name: (row) => `${row.resource}/${row.name}`,
+          name: (row) => `${row.resource}/${formatName(row)}`,
         });
   await terminal.printAll(outputChunks);
   return exitCode.done;
@@ -74,7 +77,8 @@ async function* objectRows(resource: string, options: ListObjectsOptions): Async
   const read = (prefixes: readonly string[]): AsyncIterable<ListedKey & { readonly created?: string }> =>
     withTimes ? reader.keysWithTimes(prefixes) : reader.keys(prefixes);
   for await (const { name: parsedKey, key } of keysOfResource(resource, options, read)) {
-    yield { ...parsedKey, revision: key.modRevision, ...omitUndefined({ created: key.created }) };
+    const keyHex = /[^ -~]/.test(key.key) ? keyFields(key).keyHex : undefined;
+    yield { ...parsedKey, revision: key.modRevision, ...omitUndefined({ created: key.created, keyHex }) };
   }
 }
 
@@ -151,12 +155,17 @@ async function* resourceCountRows({
   }
 }
 
+/** The name of a binary key can't be printed, so the whole key stands in for it. */
+function formatName({ name, keyHex }: Row): string {
+  return keyHex === undefined ? quoteIfNeeded(name) : formatKey({ key: Buffer.from(keyHex, 'hex').toString('latin1') });
+}
+
 function columnsFor(rows: readonly Row[]): Column<Row>[] {
   return [
     ...(rows.some(({ namespace }) => namespace !== undefined)
-      ? [{ header: 'namespace', cell: (row: Row) => row.namespace ?? '' }]
+      ? [{ header: 'namespace', cell: (row: Row) => quoteIfNeeded(row.namespace ?? '') }]
       : []),
-    { header: 'name', cell: (row) => row.name },
+    { header: 'name', cell: formatName },
     { header: 'revision', cell: (row) => String(row.revision) },
     ...(rows.some(({ created }) => created !== undefined)
       ? [{ header: 'created', cell: (row: Row) => row.created ?? '' }]

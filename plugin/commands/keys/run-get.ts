@@ -2,7 +2,14 @@ import { wrongUsage, advise, asFailure, exitCode, Failure, type ExitCode } from 
 import type { CommandInput } from '../../connect/context.ts';
 import { resolveResourceName } from '../../keys/custom-resources.ts';
 import { assertNotAllNamespaces, getObjects, listFormatOf } from '../../keys/get-objects.ts';
-import { assertNoNamespace, firstKeys, keyToJsonOutput, listKeys, formatKeyValue } from '../../keys/list-keys.ts';
+import {
+  assertNoNamespace,
+  firstKeys,
+  keyToJsonOutput,
+  listKeys,
+  formatKey,
+  formatKeyValue,
+} from '../../keys/list-keys.ts';
 import { LiveKeyReader } from '../../keys/live-keys.ts';
 import { formatStoredObject } from '../../keys/print-object.ts';
 import { encodeKeyAsByteString, decodeKeyAsUtf8, type KeyWithValue } from '../../keys/reader.ts';
@@ -56,7 +63,7 @@ export async function runGet(options: Options): Promise<ExitCode> {
     return await getObjects({ reader, resource: target, flags, format: listFormatOf(options), context });
   }
   if (entry === undefined) throw nothingFoundFailure(options);
-  if (flags.keysOnly === true) terminal.print(`${decodeKeyAsUtf8(entry)}\n`);
+  if (flags.keysOnly === true) terminal.print(`${formatKey(entry)}\n`);
   else terminal.print(format === 'raw' ? entry.value : await formatEntry(entry, options));
   return exitCode.done;
 }

@@ -10,11 +10,11 @@ import { WriteRateCounter, type WriterStats } from '../../keys/busy-writers.ts';
 import { resolveResourceName } from '../../keys/custom-resources.ts';
 import { namespaceOf, keyPrefixesToScan } from '../../keys/list-objects.ts';
 import { LiveKeyReader } from '../../keys/live-keys.ts';
+import { formatKey, keyFields } from '../../keys/list-keys.ts';
 import { encodeKeyAsByteString, decodeKeyAsUtf8 } from '../../keys/reader.ts';
 import { formatValue, jsonText, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { renderTable, type Column } from '../../report/table.ts';
-import { toSingleLine } from '../../report/text.ts';
 import { formatRate, formatSize } from '../../report/units.ts';
 import type { WatchFlags } from './flags.ts';
 
@@ -48,9 +48,7 @@ export async function runWatch(
   progress.end();
   if (showsEvents) {
     for await (const write of writes) {
-      terminal.print(
-        format === 'json' ? `${jsonText({ ...write, key: decodeKeyAsUtf8(write) })}\n` : formatWrite(write),
-      );
+      terminal.print(format === 'json' ? `${jsonText({ ...write, ...keyFields(write) })}\n` : formatWrite(write));
     }
     return exitCode.done;
   }
@@ -144,5 +142,5 @@ function renderRates(counter: WriteRateCounter, seconds: number): string[] {
 function formatWrite(write: KeyWriteEvent): string {
   const { revision, isDeletion, valueBytes, writer } = write;
   const change = isDeletion ? 'DELETE' : `PUT ${formatSize(valueBytes)} by ${writer ?? 'unknown'}`;
-  return `${revision}   ${toSingleLine(decodeKeyAsUtf8(write))}   ${change}\n`;
+  return `${revision}   ${formatKey(write)}   ${change}\n`;
 }
