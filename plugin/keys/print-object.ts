@@ -54,9 +54,7 @@ export async function formatStoredObject(
     flags.viaServer === true ? await decodeOnServer(storedObject) : storedObject;
   if (unknownFields.length > 0) {
     const hint = flags.viaServer === true ? '' : '; --via-server asks an API server';
-    context.terminal.note(
-      `warning: fields unknown to this program, shown by number: ${unknownFields.join(', ')}${hint}`,
-    );
+    context.terminal.doubt(`fields unknown to this program, shown by number: ${unknownFields.join(', ')}${hint}`);
   }
   return formatValue(
     toKubectlFormat(toLikelyApiVersion(object), key, flags.showManagedFields === true),

@@ -2,14 +2,18 @@ import type { Database } from '../../core/data/bbolt/database.ts';
 import { openDatabase } from '../../core/data/database/open-database.ts';
 import type { RandomAccessSource } from '../../core/base/files/source.ts';
 import { readValue, type KeyRecord } from '../../core/data/keyspace/keyspace.ts';
+import type { SnapshotManifest } from '../../core/data/snapshot/manifest.ts';
 import { quotedCommand } from '../../core/base/text/shell.ts';
 import { Progress } from '../report/progress.ts';
 import { openSalvagedSnapshot } from '../salvage/open-salvaged.ts';
+import { readOwnManifest, type SnapshotFile } from '../snapshot-files/own-manifest.ts';
 import { openSnapshot, type SnapshotReadInput } from '../snapshot-source/open-snapshot.ts';
 import { snapshotArguments, resolveKeyIndexOptions } from '../snapshot-source/read-flags.ts';
 import { readKeyUsingIndex, readKeysUsingIndex } from './indexed-keys.ts';
 import { formatEpochSeconds, creationTimeText, type KeyReader, type KeyWithValue, type ListedKey } from './reader.ts';
 import { parseRevisionFlag } from './revision-flag.ts';
+
+type SnapshotSource = RandomAccessSource & { readonly plain?: SnapshotFile };
 
 type SnapshotKeyReaderOptions = SnapshotReadInput & {
   readonly flags: { readonly revision?: string; readonly index: boolean; readonly salvage?: boolean };
@@ -21,7 +25,7 @@ type SnapshotKeyReaderOptions = SnapshotReadInput & {
  */
 export class SnapshotKeyReader implements KeyReader, AsyncDisposable {
   readonly title: string;
-  readonly #source: RandomAccessSource;
+  readonly #source: SnapshotSource;
   readonly #database: Database;
   readonly #options: SnapshotKeyReaderOptions;
   readonly #revision: number | undefined;
@@ -38,7 +42,7 @@ export class SnapshotKeyReader implements KeyReader, AsyncDisposable {
   }
 
   private constructor(
-    source: RandomAccessSource,
+    source: SnapshotSource,
     database: Database,
     options: SnapshotKeyReaderOptions,
     revision: number | undefined,
@@ -92,6 +96,12 @@ export class SnapshotKeyReader implements KeyReader, AsyncDisposable {
     const key = record && { ...record, value: await readValue(this.#database, record) };
     await this.#source.assertUnchanged();
     return key;
+  }
+
+  /** Undefined if the snapshot has none. */
+  async manifest(): Promise<SnapshotManifest | undefined> {
+    const { plain } = this.#source;
+    return plain && (await readOwnManifest(plain));
   }
 
   command(verb: 'ls' | 'get' | 'keys', args: readonly string[]): string {

@@ -28,6 +28,7 @@ import { decodeKeyAsUtf8, type KeyReader, type KeyWithValue, type ListedKey } fr
 import { parseRevisionFlag } from '../keys/revision-flag.ts';
 import { SnapshotKeyReader } from '../keys/snapshot-keys.ts';
 import type { PutBackCommandFlags } from './flags.ts';
+import { originOfRunningEtcd, originOfSnapshot, type ObjectOrigin } from './object-origin.ts';
 import { decodeObjectToRestore, objectDisplayName, type DecodeContext, type ObjectToRestore } from './old-object.ts';
 import { readLiveObject } from './put-back-owners.ts';
 import {
@@ -51,7 +52,9 @@ export interface ObjectsToRestore {
 }
 
 /** @throws {Failure} `nothing-found`; `half-deleted` for a namespace whose deletion had already begun. */
-export async function findObjectsToRestore(options: PutBackCommandInput): Promise<ObjectsToRestore> {
+export async function findObjectsToRestore(
+  options: PutBackCommandInput,
+): Promise<ObjectsToRestore & { readonly origin: ObjectOrigin }> {
   const { flags } = options;
   const { from: snapshotFile } = flags;
   const revision = parseRevisionFlag(flags.revision);
@@ -61,12 +64,12 @@ export async function findObjectsToRestore(options: PutBackCommandInput): Promis
       'give a snapshot with --snapshot SNAPSHOT, or an older state of the running etcd with --revision N',
     );
   }
-  await using cleanup = new AsyncDisposableStack();
-  const reader: KeyReader =
-    snapshotFile === undefined
-      ? cleanup.use(await LiveKeyReader.open({ ...options, flags: {}, revision }))
-      : cleanup.use(await SnapshotKeyReader.open({ ...options, file: snapshotFile }));
-  return await readObjectsToRestore(reader, options);
+  if (snapshotFile === undefined) {
+    using reader = await LiveKeyReader.open({ ...options, flags: {}, revision });
+    return { ...(await readObjectsToRestore(reader, options)), origin: await originOfRunningEtcd(options) };
+  }
+  await using reader = await SnapshotKeyReader.open({ ...options, file: snapshotFile });
+  return { ...(await readObjectsToRestore(reader, options)), origin: await originOfSnapshot(reader, options) };
 }
 
 type ObjectQuery = DecodeContext & {
@@ -175,8 +178,8 @@ class OldObjectFinder {
       .filter((key) => mayHoldUserData(parseObjectKey(decodeKeyAsUtf8(key), this.#prefix)))
       .map(decodeKeyAsUtf8);
     if (unreadableKeys.length > 0) {
-      context.terminal.note(
-        `warning: cannot tell whether these were deleted with ${resource}/${name}, because they cannot be read: ${listFirstNames(unreadableKeys, 10)}`,
+      context.terminal.doubt(
+        `cannot tell whether these were deleted with ${resource}/${name}, because they cannot be read: ${listFirstNames(unreadableKeys, 10)}`,
       );
     }
     return withSkipReasons(await this.decodeObjects(searchResult.dependents))

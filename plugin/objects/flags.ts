@@ -17,6 +17,7 @@ export const putBackCommandFlags = {
   '--revision <number>': 'Older revision to take it from: of the snapshot, or without --snapshot of the running etcd',
   '-n, --namespace <name>': 'Namespace of the object; default: default',
   '--overwrite': 'Also overwrite existing objects',
+  '--different-cluster <name>': 'Allow objects from this other cluster',
   ...toNamespaceFlag,
   ...dryRunFlag,
   ...snapshotFlags,

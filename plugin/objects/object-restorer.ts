@@ -15,7 +15,7 @@ import type { Terminal } from '../report/terminal.ts';
 import type { ObjectsToRestore, PutBackCommandInput } from './find-old-objects.ts';
 import { objectDisplayName, type ObjectToRestore } from './old-object.ts';
 import type { Owner } from './put-back-form.ts';
-import { unsafeObjectRestoreFailure } from './put-back-kinds.ts';
+import { dropsStatus, unsafeObjectRestoreFailure } from './put-back-kinds.ts';
 import {
   assertNamespaceNotTerminating,
   ownerDisplayName,
@@ -46,6 +46,7 @@ export class ObjectRestorer {
   >();
   readonly #newCrdNames = new Set<string>();
   readonly #newNamespaces = new Set<string>();
+  readonly #resourcesWithoutStatus = new Set<string>();
 
   constructor(
     { target, all: allObjects }: ObjectsToRestore,
@@ -96,6 +97,10 @@ export class ObjectRestorer {
         ),
       );
     }
+    if (this.#resourcesWithoutStatus.size > 0) {
+      const resources = [...this.#resourcesWithoutStatus].join(', ');
+      this.#terminal.note(`The old status is left out where Kubernetes works it out again (${resources}).`);
+    }
     if (this.#target.resource === 'namespaces' && this.#newNamespaces.size === 0 && this.#context.overwrite) {
       this.#terminal.note(
         'Objects that were created in the namespace since then are still there: nothing is ever deleted.',
@@ -128,6 +133,8 @@ export class ObjectRestorer {
       this.#newCrdNames.add(name);
       if (!this.#context.dryRun) await waitForResource(oldObject, this.#context, this.#signal);
     }
+    if (result?.outcome === 'created' && dropsStatus(oldObject.object))
+      this.#resourcesWithoutStatus.add(oldObject.resource);
     if (oldObject.resource === 'namespaces' && result?.outcome === 'created') this.#newNamespaces.add(name);
     if (oldObject.resource === 'persistentvolumeclaims' && result?.outcome === 'failed') this.#failedClaims.push(name);
     return result;
@@ -204,7 +211,7 @@ export class ObjectRestorer {
     }
     if (missingOwners.length > 0) {
       this.#terminal.note(
-        `warning: ${objectDisplayName(orphan)} no longer belongs to ${missingOwners.map(ownerDisplayName).join(', ')}`,
+        `${objectDisplayName(orphan)} no longer belongs to ${missingOwners.map(ownerDisplayName).join(', ')}`,
       );
     }
   }

@@ -1,8 +1,16 @@
 /** Adjusts kinds that, if restored unchanged, would make Kubernetes delete something or repeat finished work. */
 import type { Message } from '../../core/base/errors/advice.ts';
-import { advise, refusalFailure, type Failure } from '../../core/base/errors/failure.ts';
+import { advise, catchFailure, Failure, refusalFailure } from '../../core/base/errors/failure.ts';
+import { isObject } from '../../core/data/kubernetes/decode-message.ts';
 import { getStringAtPath, getValueAtPath } from '../../core/data/kubernetes/fields.ts';
-import { groupQualifiedKind, withFieldValue, withCopiedFields, type ObjectToApply } from './put-back-form.ts';
+import {
+  droppedFields,
+  groupQualifiedKind,
+  withFieldValue,
+  withCopiedFields,
+  type ObjectFields,
+  type ObjectToApply,
+} from './put-back-form.ts';
 import { ownerDisplayName, readLiveObject } from './put-back-owners.ts';
 import type { AdaptedObject, ObjectRestoreContext } from './put-back-result.ts';
 import { serviceAccountOfToken, isFinishedPodOrJob, isGeneratedToken } from './put-back-selection.ts';
@@ -41,10 +49,25 @@ export async function adaptObjectForRestore(
   versions: ObjectVersions,
   context: ObjectRestoreContext,
 ): Promise<AdaptedObject> {
-  const isCustom =
-    groupQualifiedKind(objectToApply).includes('.') && !groupQualifiedKind(objectToApply).endsWith('.k8s.io');
-  const adapter = adapters.get(groupQualifiedKind(objectToApply)) ?? (isCustom ? adaptCustomResource : undefined);
+  const adapter = adapterOf(objectToApply);
   return (await adapter?.(objectToApply, versions, context)) ?? { form: objectToApply };
+}
+
+/** The API groups of Kubernetes itself. Other groups under k8s.io, such as the Gateway API's, are custom resources. */
+const builtInGroupPattern =
+  /^(admissionregistration|apiextensions|apiregistration|certificates|coordination|discovery|events|(flowcontrol|internal)\.apiserver|networking|node|rbac\.authorization|resource|scheduling|storage|storagemigration)\.k8s\.io\//;
+
+function adapterOf(object: ObjectToApply): Adapter | undefined {
+  const kind = groupQualifiedKind(object);
+  const isCustom = kind.includes('.') && !builtInGroupPattern.test(object.apiVersion);
+  return adapters.get(kind) ?? (isCustom ? adaptCustomResource : undefined);
+}
+
+/** Whether the object has a status that we leave to Kubernetes. The adapters of Jobs and custom resources restore it. */
+export function dropsStatus(oldObject: ObjectToApply): boolean {
+  const status = getValueAtPath(oldObject, ['status']);
+  const adapter = adapterOf(oldObject);
+  return isObject(status) && Object.keys(status).length > 0 && adapter !== adaptJob && adapter !== adaptCustomResource;
 }
 
 export function unsafeObjectRestoreFailure({ kind, metadata }: ObjectToApply, why: string, next: Message): Failure {
@@ -118,9 +141,13 @@ async function adaptJob(
   const progressFields = ['succeeded', 'failed', 'completedIndexes', 'failedIndexes'];
   const fields = isFinished ? [...progressFields, 'conditions', 'startTime', 'completionTime'] : progressFields;
   const status = Object.fromEntries(fields.map((name) => [name, getValueAtPath(oldObject, ['status', name])]));
-  const finish = async () => {
+  const resume = async () => {
     await context.api.mergeStatus(job, status);
     await context.api.merge(job, { spec: { suspend: getValueAtPath(job, suspendPath) ?? false } }, context);
+  };
+  const finish = async () => {
+    const failure = await catchFailure(resume());
+    return failure instanceof Failure ? [`it stays suspended: ${failure.message}`] : [];
   };
   return { form: suspendedJob, finish };
 }
@@ -128,22 +155,56 @@ async function adaptJob(
 /** The status fields in which Tekton, Kubeflow, Argo Workflows, Velero and others record that a run has finished. */
 const endTimeFields = ['completionTime', 'completionTimestamp', 'finishedAt'];
 
-/** Sends a custom resource with its old status. The API server ignores that status if it is a subresource. */
+/**
+ * Gives a custom resource its old status, where operators keep things like the ID of a cloud resource. If the status is
+ * a subresource, the API server ignores it at creation, so it takes a second request.
+ */
 async function adaptCustomResource(
   customResource: ObjectToApply,
   { oldObject, liveObject }: ObjectVersions,
   context: ObjectRestoreContext,
 ): Promise<AdaptedObject> {
-  if (liveObject !== undefined || getValueAtPath(oldObject, ['status']) === undefined) return { form: customResource };
-  const objectWithStatus = withCopiedFields(customResource, oldObject, [['status']]);
+  const oldStatus = getValueAtPath(oldObject, ['status']);
+  if (!isObject(oldStatus) || Object.keys(oldStatus).length === 0) return { form: customResource };
+  const status = withoutObservedGeneration(oldStatus);
+  if (liveObject !== undefined) {
+    const isRecreated = !context.isCopy && liveObject.metadata.uid !== oldObject.metadata.uid;
+    const differs = droppedFields(status, getValueAtPath(liveObject, ['status'])).length > 0;
+    return {
+      form: customResource,
+      notes: isRecreated && differs ? ['it keeps its status, which is not the old one'] : [],
+    };
+  }
+  const objectWithStatus = withFieldValue(customResource, ['status'], status);
   const endTimeField = endTimeFields.find((name) => getStringAtPath(oldObject, 'status', name) !== undefined);
-  // A copy must not inherit the original's status.
-  if (endTimeField === undefined) return { form: context.isCopy ? customResource : objectWithStatus };
+  if (endTimeField === undefined) {
+    if (context.isCopy)
+      return { form: customResource, notes: ["its status is left out, because it is the original's"] };
+    const finish = async (createdObject: unknown) => {
+      const isKept = droppedFields({ status }, createdObject).length === 0;
+      const result = isKept ? createdObject : await catchFailure(context.api.mergeStatus(customResource, status));
+      if (result instanceof Failure) return [`its status was not put back: ${result.message}`];
+      return droppedFields({ status }, result).map((change) => `the API server did not keep ${change}`);
+    };
+    return { form: objectWithStatus, finish };
+  }
   const isStatusKept =
     getStringAtPath(await context.api.create(objectWithStatus, { dryRun: true }), 'status', endTimeField) !== undefined;
   return isStatusKept
     ? { form: objectWithStatus }
     : { form: customResource, skipReason: `it had finished (status.${endTimeField}), and would run again` };
+}
+
+/** A new object starts at generation 1. With the old numbers, its controller would think that it has nothing to do. */
+function withoutObservedGeneration(status: ObjectFields): ObjectFields {
+  const reset = (fields: ObjectFields): ObjectFields =>
+    'observedGeneration' in fields ? { ...fields, observedGeneration: 0 } : fields;
+  const { conditions } = status;
+  if (!Array.isArray(conditions)) return reset(status);
+  return {
+    ...reset(status),
+    conditions: conditions.map((condition) => (isObject(condition) ? reset(condition) : condition)),
+  };
 }
 
 function adaptPod(pod: ObjectToApply, { oldObject, liveObject }: ObjectVersions): AdaptedObject {

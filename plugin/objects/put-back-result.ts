@@ -32,8 +32,8 @@ export interface ObjectRestoreContext {
 /** An old object, adjusted to the cluster as it is now. */
 export interface AdaptedObject extends Pick<ObjectRestoreResult, 'notes' | 'incomplete'> {
   readonly form: ObjectToApply;
-  /** Completes the object once it has been created. */
-  readonly finish?: () => Promise<void>;
+  /** Completes the object once it has been created. @returns what is still missing. */
+  readonly finish?: (createdObject: unknown) => Promise<readonly string[]>;
   /** Why the object must not be created. */
   readonly skipReason?: string;
 }

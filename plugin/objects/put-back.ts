@@ -122,7 +122,7 @@ async function createObject(
   context: ObjectRestoreContext,
 ): Promise<ApplyResult> {
   const createdObject = await context.api.create(objectToApply, context);
-  const finishResult = context.dryRun || finish === undefined ? undefined : await catchFailure(finish());
+  const unfinishedParts = context.dryRun || finish === undefined ? [] : await finish(createdObject);
   // Restore the field managers. Otherwise we would own every field, and the next server-side apply by Helm or Flux
   // would conflict.
   const managedFields = context.dryRun ? [] : nonStatusManagedFields(oldObject);
@@ -149,7 +149,7 @@ async function createObject(
     ],
     incomplete: [
       ...droppedChanges.filter((change) => !isAddressChange(change)).map(notAcceptedText),
-      ...(finishResult instanceof Failure ? [`it stays suspended: ${messageOf(finishResult)}`] : []),
+      ...unfinishedParts,
     ],
   };
 }

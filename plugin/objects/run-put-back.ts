@@ -1,14 +1,17 @@
 import { inLines } from '../../core/base/errors/advice.ts';
 import { advise, exitCode, Failure, refusalFailure, type ExitCode } from '../../core/base/errors/failure.ts';
 import { defaultPrefix } from '../../core/data/kubernetes/key-name.ts';
+import { once } from '../../core/base/async/once.ts';
 import { quotedCommand } from '../../core/base/text/shell.ts';
+import { isNoResponseFailure } from '../connect/kubeconfig/api-failure.ts';
+import { KubernetesClusterClient } from '../connect/kubeconfig/cluster.ts';
 import { loadKubeConfig } from '../connect/kubeconfig/connection.ts';
-import { KubernetesApi } from '../connect/kubeconfig/kubernetes-api.ts';
 import { formatValue, parseOutputFormat } from '../report/output.ts';
 import { Progress } from '../report/progress.ts';
 import { snapshotArguments } from '../snapshot-source/read-flags.ts';
 import { copyToNamespace } from './copy-to-namespace.ts';
 import { findObjectsToRestore, type ObjectsToRestore, type PutBackCommandInput } from './find-old-objects.ts';
+import { assertOwnCluster, type ObjectOrigin } from './object-origin.ts';
 import { ObjectRestorer, type ObjectRestorerOptions } from './object-restorer.ts';
 import type { ObjectToRestore } from './old-object.ts';
 import {
@@ -20,22 +23,58 @@ import {
 } from './put-back-result.ts';
 
 /** `snapshot put-back`: restores an object, or a namespace with everything in it. */
-export async function runPutBackCommand(options: PutBackCommandInput): Promise<ExitCode> {
-  parseOutputFormat(options.flags.output, ['json', 'yaml']);
-  const objects = await findObjectsToRestore(options);
-  return await restoreAllObjects(objects, {
-    ...options,
-    commandFor: (object, namespace) => buildPutBackCommand(object, namespace, options),
-    onNoResponse: (failure, oldObject) => withDirectWriteAdvice(failure, options, oldObject),
+export async function runPutBackCommand(input: PutBackCommandInput): Promise<ExitCode> {
+  const options = { ...input, open: once(input.open) };
+  return await withFailureAsResult(options, async () => {
+    const { origin, ...objects } = await findObjectsToRestore(options);
+    return await restoreAllObjects(objects, {
+      ...options,
+      origin,
+      commandFor: (object, namespace) => buildPutBackCommand(object, namespace, options),
+      onNoResponse: (failure, oldObject) => withDirectWriteAdvice(failure, options, oldObject),
+    });
   });
+}
+
+/**
+ * With `-o json` or `yaml`, prints a result even if `run` fails before it has printed one: the objects that were done
+ * by then, and a last entry with the error.
+ */
+export async function withFailureAsResult<Result>(
+  {
+    resource,
+    name,
+    flags,
+    context: { terminal },
+  }: Pick<RestoreObjectsOptions, 'resource' | 'name' | 'context'> & { readonly flags: { readonly output?: string } },
+  run: () => Promise<Result>,
+  earlierResults: readonly ObjectRestoreResult[] = [],
+): Promise<Result> {
+  const format = parseOutputFormat(flags.output, ['json', 'yaml']);
+  try {
+    return await run();
+  } catch (error) {
+    if (format !== 'table' && !terminal.hasPrinted && error instanceof Failure && error.exit !== exitCode.usage) {
+      const { reason, what, why = null, message } = error;
+      const result = {
+        object: `${resource}/${name}`,
+        outcome: 'failed',
+        changes: [message],
+        error: { reason, what, why },
+      };
+      terminal.print(formatValue([...earlierResults, result], format));
+    }
+    throw error;
+  }
 }
 
 interface RestoreObjectsOptions
   extends
     ObjectRestorerOptions,
-    Pick<PutBackCommandInput, 'resource' | 'name'>,
+    Pick<PutBackCommandInput, 'resource' | 'name' | 'open'>,
     Pick<ObjectRestoreContext, 'commandFor'> {
   readonly flags: Omit<PutBackCommandInput['flags'], 'index'>;
+  readonly origin: ObjectOrigin;
   readonly endsWithSummary?: boolean;
 }
 
@@ -46,8 +85,9 @@ export async function restoreAllObjects(objects: ObjectsToRestore, options: Rest
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
   const selectedObjects = flags.toNamespace === undefined ? objects : copyToNamespace(objects, flags.toNamespace);
   const results: ObjectRestoreResult[] = [];
+  const api = new KubernetesClusterClient(loadKubeConfig(flags, context), signal);
   const restoreContext: ObjectRestoreContext = {
-    api: new KubernetesApi(loadKubeConfig(flags, context), signal),
+    api,
     dryRun: flags.dryRun === true,
     overwrite: flags.overwrite === true,
     isCopy: flags.toNamespace !== undefined,
@@ -61,7 +101,11 @@ export async function restoreAllObjects(objects: ObjectsToRestore, options: Rest
   };
   const restorer = new ObjectRestorer(selectedObjects, restoreContext, options);
   using progress = new Progress(terminal, 'asking the API server');
-  await restorer.restoreAll(progress);
+  // A dry run is refused too, because it sends the objects to the API server and its webhooks.
+  await assertOwnCluster(options.origin, api, options).catch((error: unknown) => {
+    throw isNoResponseFailure(error) ? (options.onNoResponse?.(error, objects.target) ?? error) : error;
+  });
+  await withFailureAsResult(options, () => restorer.restoreAll(progress), results);
   progress.end();
   if (format !== 'table') terminal.print(formatValue(results, format));
   restorer.printCaveats();
@@ -110,6 +154,7 @@ function buildPutBackCommand(
     ...(namespace === undefined ? [] : ['-n', namespace]),
     ...(flags.from === undefined ? [] : ['--snapshot', ...snapshotArguments({ file: flags.from, flags })]),
     ...(flags.revision === undefined ? [] : ['--revision', flags.revision]),
+    ...(flags.differentCluster === undefined ? [] : ['--different-cluster', flags.differentCluster]),
     ...(flags.etcdPrefix === defaultPrefix ? [] : ['--etcd-prefix', flags.etcdPrefix]),
   ];
   return quotedCommand`kubectl etcd snapshot put-back ${args}`;

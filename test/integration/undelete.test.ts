@@ -7,13 +7,14 @@ import { readdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { done, expectCode } from '../support/local/expect-code.ts';
 import { LocalKubernetes } from '../support/local/local-kubernetes.ts';
+import { definition } from '../support/local/put-back-scene.ts';
 import { testAll } from '../support/local/tier.ts';
 import { comparable, shopKinds, shopObjects, widgetDefinition } from '../support/local/shop.ts';
 import { eventually } from '../support/local/until.ts';
 
 jest.setTimeout(240_000);
 
-type Shown = { readonly versions: readonly { readonly revision: number }[] };
+type Shown = { readonly versions: readonly { readonly revision: number; readonly manager: string | null }[] };
 
 let kubernetes: LocalKubernetes;
 const kubectl = (line: string) => kubernetes.kubectl(...line.split(' '));
@@ -64,7 +65,56 @@ test('history shows each version after compaction, and omits failed writes and s
   expect(await kubectl('get secret key -o jsonpath={.data}')).toBe(`{"a":"${btoa('second')}"}`);
   done(await plugin(`undelete secret/key --overwrite --revision ${versions[0]?.revision ?? 0}`));
   expect(await kubectl('get secret key -o jsonpath={.data}')).toBe(`{"a":"${btoa('first')}"}`);
-  expect(expectCode(await plugin('undelete secret/typo'), 1).stderr).toContain('searched log on n1');
+  const typo = expectCode(await plugin('undelete secret/typo -o json'), 1);
+  expect(typo.stderr).toContain('searched log on n1');
+  expect(JSON.parse(typo.stdout)).toMatchObject([{ object: 'secret/typo', error: { reason: 'nothing-found' } }]);
+});
+
+test('history names the client that scaled a Deployment, and nobody for the binding of a pod', async () => {
+  await kubectl('create deployment cart --image=example.com/a --field-manager=helm');
+  for (const replicas of [2, 3]) await kubectl(`scale deploy/cart --replicas ${replicas}`);
+  await kubectl('run web --image=example.com/a --field-manager=helm');
+  const target = { kind: 'Node', name: 'n1' };
+  await kubernetes.create('default', { apiVersion: 'v1', kind: 'Binding', metadata: { name: 'web' }, target });
+  const managersOf = async (name: string) =>
+    (JSON.parse(done(await plugin(`history ${name} -o json`)).stdout) as Shown).versions.map(({ manager }) => manager);
+  expect(await managersOf('deploy/cart')).toEqual(['helm', 'kubectl', 'kubectl']);
+  expect(await managersOf('pod/web')).toEqual(['helm', null]);
+});
+
+test('a custom resource gets its status back, and a copy says that it has none', async () => {
+  const vault = definition('example.com', 'Vault', 'Namespaced');
+  const versions = vault.spec.versions.map((version) => ({ ...version, subresources: { status: {} } }));
+  await kubernetes.create('default', { ...vault, spec: { ...vault.spec, versions } });
+  await kubectl('wait --for=condition=Established crd/vaults.example.com');
+  await kubernetes.create('default', { apiVersion: 'example.com/v1', kind: 'Vault', metadata: { name: 'one' } });
+  const status = { externalId: 'abc-123', observedGeneration: 1 };
+  await kubectl(`patch vault/one --subresource=status --type=merge -p ${JSON.stringify({ status })}`);
+  await kubectl('delete vault/one');
+  done(await plugin('undelete vault/one'));
+  expect(JSON.parse(await kubectl('get vault/one -o jsonpath={.status}'))).toEqual({
+    ...status,
+    observedGeneration: 0,
+  });
+  expect(done(await plugin('undelete vault/one --to-namespace kube-public')).stdout).toContain('status is left out');
+  expect(await kubectl('get vault/one -n kube-public -o jsonpath={.status}')).toBe('');
+});
+
+test("another cluster's objects are refused until the user names that cluster", async () => {
+  // The other cluster shares this etcd, under a prefix of its own.
+  const store = (key: string, kind: string, metadata: object) =>
+    kubernetes.etcdctl('put', `/other/${key}`, JSON.stringify({ apiVersion: 'v1', kind, metadata }));
+  await store('namespaces/kube-system', 'Namespace', { name: 'kube-system', uid: 'other' });
+  await store('secrets/default/theirs', 'Secret', { name: 'theirs', namespace: 'default', uid: '1' });
+  done(await plugin('snapshot save other.db'));
+  await kubernetes.etcdctl('del', '/other/secrets/default/theirs');
+  for (const command of ['snapshot put-back secret/theirs --snapshot other.db', 'undelete secret/theirs']) {
+    const { stdout, stderr } = expectCode(await plugin(`${command} --etcd-prefix /other -o json`), 5);
+    expect(JSON.parse(stdout)).toMatchObject([{ outcome: 'failed', error: { reason: 'different-cluster' } }]);
+    expect(await kubectl('get secret theirs --ignore-not-found')).toBe('');
+    done(await plugin(`${command} --etcd-prefix /other ${/--different-cluster \S+/.exec(stderr)?.[0] ?? ''}`));
+    await kubectl('delete secret theirs');
+  }
 });
 
 testAll('restores the last accepted value, not one that etcd refused during an alarm', async () => {
@@ -152,7 +202,7 @@ testAll(
     expect(done(await plugin('undelete sts/db -n shop')).stdout).toContain('persistentvolumeclaims/data-db-0 created');
     await untilBound();
 
-    const { stdout, stderr } = done(await plugin('undelete namespace/shop --overwrite'));
+    const { stdout, stderr } = expectCode(await plugin('undelete namespace/shop --overwrite'), 3);
     expect(stdout).toContain('clusterroles/of-shop created');
     const advice = /to bring them back too: kubectl etcd (.*)/.exec(stderr)?.[1] ?? '';
     expect((await plugin(advice)).stdout).toContain('configmaps/just-before created');

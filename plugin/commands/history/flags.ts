@@ -35,6 +35,7 @@ export const undeleteFlags = {
   '-n, --namespace <name>': 'Namespace of the object; default: default',
   '--revision <number>': 'Use the state at this revision, which "history" shows',
   '--overwrite': 'Also overwrite existing objects',
+  '--different-cluster <name>': 'Allow objects from this other cluster',
   ...toNamespaceFlag,
   ...dryRunFlag,
   '-y, --yes': 'Has no effect, because this command asks for no confirmation',

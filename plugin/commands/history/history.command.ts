@@ -18,7 +18,7 @@ export const undelete = defineCommand({
   },
   exits: {
     done: 'all of it is back',
-    refused: 'something exists and differs, is being deleted, or would do harm; it was left as it is',
+    refused: 'something exists and differs, is being deleted, would do harm, or is from another cluster',
   },
   run: async (input, { resource, name }) => {
     const { runUndelete } = await import('./run-undelete.ts');

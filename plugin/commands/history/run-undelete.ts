@@ -18,8 +18,8 @@ import {
   restoreKeyPatterns,
   revisionBeforeDeletion,
 } from '../../objects/history/restore-point.ts';
-import { restoreAllObjects } from '../../objects/run-put-back.ts';
-import { parseOutputFormat } from '../../report/output.ts';
+import { originOfRunningEtcd } from '../../objects/object-origin.ts';
+import { restoreAllObjects, withFailureAsResult } from '../../objects/run-put-back.ts';
 import type { UndeleteFlags } from './flags.ts';
 import { findObjectKeyInTimeline } from '../../objects/history/named-object.ts';
 import { HistoricalKeyReader, decryptedValue } from '../../objects/history/past-keys.ts';
@@ -32,8 +32,11 @@ type Options = CommandInput<UndeleteFlags> & { readonly resource: string; readon
 /** `undelete`: finds the last state before an object's deletion, and hands it to `put-back`. */
 export async function runUndelete(input: Options): Promise<ExitCode> {
   const options = { ...input, open: once(input.open) };
+  return await withFailureAsResult(options, () => undelete(options));
+}
+
+async function undelete(options: Options): Promise<ExitCode> {
   const { flags, context, resource, name } = options;
-  parseOutputFormat(flags.output, ['json', 'yaml']);
   const requestedRevision = parseRevisionFlag(flags.revision);
   const sinceMs = Date.now() - parseDurationFlag('--since', flags.since) * 1000;
   const identifier = { alias: resource, name, namespace: flags.namespace, prefix: flags.etcdPrefix };
@@ -86,7 +89,13 @@ export async function runUndelete(input: Options): Promise<ExitCode> {
   }
   const commandFor = (object: string, namespace: string | undefined) =>
     quotedCommand`kubectl etcd undelete ${[object, ...(namespace === undefined ? [] : ['-n', namespace]), '--revision', String(revision), ...searchArguments(flags)]}`;
-  const restoreExitCode = await restoreAllObjects(objectsToRestore, { ...options, commandFor, endsWithSummary: true });
+  const origin = await originOfRunningEtcd(options);
+  const restoreExitCode = await restoreAllObjects(objectsToRestore, {
+    ...options,
+    origin,
+    commandFor,
+    endsWithSummary: true,
+  });
   if (restorePoint.isLast && (!hasDependents(resourceName) || hasAllKeysAtRevision(timeline, revision))) {
     return restoreExitCode;
   }
@@ -111,16 +120,23 @@ function warnOfEarlierDeletions(
     ...earlierDeletions.map(({ key }) => revisionBeforeDeletion(timeline, key)?.revision ?? revision),
   );
   const command = advise`$ kubectl etcd undelete ${[`namespace/${name}`, '--revision', String(earliestRevision), ...searchArguments(flags)]}`;
-  context.terminal.note(
-    advise`warning: not put back, because they were deleted shortly before the namespace: ${earlierDeletions.map(({ title }) => title).join(', ')}\n  to bring them back too: ${command}`,
+  context.terminal.doubt(
+    advise`not put back, because they were deleted shortly before the namespace: ${earlierDeletions.map(({ title }) => title).join(', ')}\n  to bring them back too: ${command}`,
   );
 }
 
-function searchArguments({ store, etcdPrefix, identity = [], allowUnsigned }: UndeleteFlags): string[] {
+function searchArguments({
+  store,
+  etcdPrefix,
+  identity = [],
+  allowUnsigned,
+  differentCluster,
+}: UndeleteFlags): string[] {
   return [
     ...(store === undefined ? [] : ['--store', store]),
     ...identity.flatMap((file) => ['--identity', file]),
     ...(allowUnsigned === true ? ['--allow-unsigned'] : []),
+    ...(differentCluster === undefined ? [] : ['--different-cluster', differentCluster]),
     ...(etcdPrefix === defaultPrefix ? [] : ['--etcd-prefix', etcdPrefix]),
   ];
 }

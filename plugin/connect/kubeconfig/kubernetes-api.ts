@@ -106,11 +106,11 @@ export class KubernetesApi {
     });
   }
 
-  /** Like `merge`, for the status subresource. */
-  async mergeStatus(object: NamedObject, status: object): Promise<void> {
-    const body = Buffer.from(JSON.stringify({ status }));
+  /** Like `merge`, for the status subresource. @returns the resulting object, as JSON. */
+  async mergeStatus(object: NamedObject, status: object): Promise<unknown> {
+    const body = Buffer.from(stringifyLosslessJson({ status }));
     const requestBody = { method: 'PATCH', type: 'application/merge-patch+json', body } as const;
-    await this.#requestObject('patch the status of', object, '/status?fieldManager=kubectl-etcd', requestBody);
+    return await this.#requestObject('patch the status of', object, '/status?fieldManager=kubectl-etcd', requestBody);
   }
 
   /** Whether objects of this kind live in namespaces; undefined if the API server doesn't serve the kind. */

@@ -2,6 +2,7 @@
 import { appendFileSync, closeSync, openSync, readSync } from 'node:fs';
 import { readChangesFromIndex } from '../../../core/backups/backup-index.ts';
 import { keyApi } from '../../../core/api/routes/keys.ts';
+import type { Message } from '../../../core/base/errors/advice.ts';
 import { advise, Failure, catchFailure, formatFailureSummary } from '../../../core/base/errors/failure.ts';
 import { once } from '../../../core/base/async/once.ts';
 import { truncatedResponseFailure, parseJsonLines } from '../../../core/base/protocol/json-lines.ts';
@@ -79,7 +80,7 @@ export class HistorySearch implements AsyncDisposable {
   readonly #resources: AsyncDisposableStack;
   #sizeBytes = 0;
 
-  /** @throws {Failure} if the running etcd cannot be read. Other sources are skipped with a warning. */
+  /** @throws {Failure} if the running etcd cannot be read. Other sources are skipped, which is a doubt if history is missing. */
   static async run(historyQuery: HistoryQuery, input: CommandInput<SearchFlags>): Promise<HistorySearch> {
     const { flags, context } = input;
     const { signal, terminal } = context;
@@ -95,6 +96,7 @@ export class HistorySearch implements AsyncDisposable {
     cleanupOnFailure.use(search);
     const { timeline } = search;
     const warningCounts = new Map<string, number>();
+    const skipNotices: Message[] = [];
     const skipSource = (what: string, error: unknown) => {
       signal.throwIfAborted();
       if (!(error instanceof Failure)) throw error;
@@ -103,8 +105,8 @@ export class HistorySearch implements AsyncDisposable {
       // Limit repeated warnings. Otherwise one wrong key would print a warning for every increment of the day.
       const count = (warningCounts.get(error.reason) ?? 0) + 1;
       warningCounts.set(error.reason, count);
-      if (count <= 3) terminal.note(advise`warning: skipping ${search.skipped.at(-1) ?? ''}${adviceSuffix}`);
-      if (count === 4) terminal.note('warning: skipping more for the same reason; history -o json lists all of them');
+      if (count <= 3) skipNotices.push(advise`skipping ${search.skipped.at(-1) ?? ''}${adviceSuffix}`);
+      if (count === 4) skipNotices.push('skipping more for the same reason; history -o json lists all of them');
     };
     await search.#add('etcd', session.node, streamChanges(session, { ...query, source: 'database' }, signal));
     const newestRevision = timeline.sources[0]?.span.to ?? 0;
@@ -160,6 +162,10 @@ export class HistorySearch implements AsyncDisposable {
       }
     }
     if (flags.backups && !isSearchComplete()) await (await getBackupSearch())();
+    for (const notice of skipNotices) {
+      if (isSearchComplete()) terminal.note(notice);
+      else terminal.doubt(notice);
+    }
     cleanupOnFailure.move();
     return search;
   }

@@ -32,7 +32,8 @@ const toRestore = (object: ObjectToApply): ObjectToRestore => ({
 const commandInput = (flags: object = {}, { terminal } = openScreen()) => ({
   resource: 'namespaces',
   name: 'shop',
-  flags: { server: 'http://127.0.0.1:1', etcdPrefix: '/registry', ...flags },
+  flags: { server: 'http://127.0.0.1:1', etcdPrefix: '/registry', differentCluster: 'prod', ...flags },
+  origin: { title: 'prod.db', name: 'prod' },
   context: { terminal, signal: new AbortController().signal, environment: { KUBECONFIG: '/nonexistent' } },
   commandFor: () => 'put-back',
 });

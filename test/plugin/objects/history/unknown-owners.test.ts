@@ -2,6 +2,7 @@
 import { afterEach, expect, jest, test } from '@jest/globals';
 import { runUndelete } from '../../../../plugin/commands/history/run-undelete.ts';
 import { KubernetesApi } from '../../../../plugin/connect/kubeconfig/kubernetes-api.ts';
+import { LiveKeyReader } from '../../../../plugin/keys/live-keys.ts';
 import { HistorySearch } from '../../../../plugin/objects/history/search.ts';
 import { KeyHistoryTimeline } from '../../../../plugin/objects/history/timeline.ts';
 import { openScreen } from '../../report/screen.ts';
@@ -35,14 +36,18 @@ test.each([
     .mockResolvedValue({ timeline, [Symbol.asyncDispose]: () => Promise.resolve() } as never);
   jest.spyOn(KubernetesApi.prototype, 'read').mockResolvedValue(undefined);
   jest.spyOn(KubernetesApi.prototype, 'create').mockImplementation((object) => Promise.resolve(object));
+  jest
+    .spyOn(LiveKeyReader, 'open')
+    .mockResolvedValue({ find: () => undefined, [Symbol.dispose]: () => undefined } as never);
   const { terminal, written } = openScreen();
   await runUndelete({
     resource: 'namespace',
     name: 'shop',
-    flags: { server: 'http://api.invalid', etcdPrefix: '/registry', since: '1h' },
+    flags: { server: 'http://api.invalid', etcdPrefix: '/registry', since: '1h', differentCluster: 'prod' },
+    open: () => Promise.resolve({ cluster: { name: 'prod' } }),
     context: { terminal, signal: new AbortController().signal, environment: { KUBECONFIG: '/nonexistent' } },
   } as never);
   await terminal.flush();
   expect(written.stdout).toBe('namespaces/shop created\n');
-  expect(written.stderr.includes(`cannot be read: ${nodeKey}`)).toBe(isWarned);
+  expect(terminal.doubts.join().includes(`cannot be read: ${nodeKey}`)).toBe(isWarned);
 });
