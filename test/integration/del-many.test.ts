@@ -1,7 +1,12 @@
 /** Deletes a flood of objects from a real etcd. The cases build on each other. */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { createHash } from 'node:crypto';
-import { readdirSync } from 'node:fs';
+import { existsSync, readdirSync } from 'node:fs';
+import { dirname, join } from 'node:path';
+import { gzipSync } from 'node:zlib';
+import { generateAgeIdentity } from '../../core/backups/seal/new-identity.ts';
+import { done, expectCode } from '../support/local/expect-code.ts';
+import { putFile } from '../support/local/put-file.ts';
 import { MemberClient } from '../../core/cluster/etcd/member-client.ts';
 import { deleteRanges } from '../../core/api/member/delete-ranges.ts';
 import { createEtcd3Client, type Etcd3 } from '../../core/api/member/etcd3-client.ts';
@@ -9,7 +14,6 @@ import { RawEtcd } from '../bench/fill.ts';
 import { ProtobufWriter } from '../bench/protobuf-writer.ts';
 import { Scene } from '../faults/disasters/scene.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
-import { done } from '../support/local/expect-code.ts';
 import { startLocalCluster, type LocalCluster } from '../support/local/local-cluster.ts';
 import { runPlugin } from '../support/local/run-plugin.ts';
 import { testAll } from '../support/local/tier.ts';
@@ -43,11 +47,53 @@ test('--older-than keeps newer objects, those of unknown age, and other namespac
   }
   await etcd.put(`${reports}a/2`).value(report(new Date().toISOString()));
   await etcd.put(`${reports}a/4`).value('k8s:enc:aescbc:v1:key1:0123456789abcdef');
-  expect(await del('reports -n a --older-than 1d')).toMatchObject({ code: 0 });
+  const { code, stdout } = await del('reports -n a --older-than 1d');
+  expect(code).toBe(0);
   expect(await keysUnder(reports)).toEqual(['a/2', 'a/4', 'ab/1']);
-  const [saved = ''] = readdirSync(cluster.directory).filter((name) => /before-del.*\.db$/.test(name));
+  const [, saved = ''] = /kubectl etcd restore (\S+)/.exec(stdout) ?? [];
+  expect(saved).toContain('/.kube/kubectl-etcd/kept/local/');
+  expect(readdirSync(cluster.directory).filter((name) => name.includes('before-del'))).toEqual([]);
   expect((await runPlugin(['snapshot', 'keys', saved], { cwd: cluster.directory })).stdout).toContain(`${reports}a/3`);
 }, 60_000);
+
+test('with a key at hand, kept files are encrypted, undo the change, and can be deleted without an agent', async () => {
+  const home = join(cluster.directory, 'home-with-key');
+  putFile(join(home, '.kube/kubectl-etcd/local.agekey'), (await generateAgeIdentity()).text, { mode: 0o600 });
+  const run = (line: string, more = {}) =>
+    runPlugin(line.split(' '), {
+      environment: { ...cluster.environment, HOME: home, ...more },
+      cwd: cluster.directory,
+    });
+  const yes = '--yes --cluster-name local';
+  const value = gzipSync('CANARY');
+  await etcd.put('/kept/one').value(value);
+  await etcd.put('/kept/two').value('CANARY');
+  const [, undo = ''] = /To undo it: kubectl etcd (.*)/.exec(done(await run(`del /kept/one ${yes}`)).stdout) ?? [];
+  done(await run(`${undo} ${yes}`));
+  expect(await etcd.get('/kept/one').buffer()).toEqual(value);
+  const [, saved = ''] = /kubectl etcd restore (\S+)/.exec(done(await run(`del /kept/ --prefix ${yes}`)).stdout) ?? [];
+  expect(done(await run(`snapshot keys ${saved} /kept/two --values`)).stdout).toBe('/kept/two\tCANARY\n');
+  expect(done(await run(`restore ${saved} --dry-run`)).stdout).toContain(saved);
+  const left = () => readdirSync(dirname(saved)).map((name) => name.replace(/^.*?(\.(value|db))/, '$1'));
+  expect(left().sort()).toEqual(['.db.zst.age', '.db.zst.age.json', '.value.age']);
+
+  const namesake = join(dirname(saved), '../local@22222222/theirs.db');
+  putFile(namesake, 'x');
+  const noAgent = { KUBECTL_ETCD_ACCESS: join(home, 'gone.json') };
+  putFile(
+    noAgent.KUBECTL_ETCD_ACCESS,
+    JSON.stringify({ formatVersion: 1, cluster: { name: 'local' }, nodes: [{ name: 'n1', socket: 'gone.sock' }] }),
+    { mode: 0o600 },
+  );
+  const listing = expectCode(await run('kept list -o json', noAgent), 3);
+  const { files } = JSON.parse(listing.stdout) as { files: { id: string; what: string }[] };
+  expect(files.map(({ what }) => what)).toEqual(['old value', 'snapshot', 'snapshot']);
+  expectCode(await run(`kept delete ${files[0]?.id} --yes --cluster-name staging`, noAgent), 5);
+  done(await run(`kept delete ${files[0]?.id} ${yes}`, noAgent));
+  expect(left()).toHaveLength(2);
+  expectCode(await run(`kept delete --all ${yes}`, noAgent), 3);
+  expect([left(), existsSync(namesake)]).toEqual([[], true]);
+}, 120_000);
 
 test('refuses a prefix that covers a vital key', async () => {
   await etcd.put('/registry/namespaces/a').value('{}');

@@ -47,8 +47,8 @@ const written = (key: string) => (stage: Stage) => stage.etcd.put(key);
 /** etcd has confirmed writes that its snapshot lacks. */
 const staleSnapshot: SetUp = ({ etcd }) => (etcd.revision = 1_000);
 const damagedSnapshot: SetUp = ({ etcd }) => etcd.snapshot.fill(1, 20_000, 20_010);
-const oldValueFile = /^wrote work\/colour\.11\.value mode 600 [^\n]*$/;
-const keepsNewerKey = { changes: /^etcd: Delete \/shapes\/square\n(?:wrote work\/prod-before-del.*\n?){2}$/ };
+const oldValueFile = /^wrote \S+kept\/prod\/colour\.11\.value mode 600 [^\n]*$/;
+const keepsNewerKey = { changes: /^etcd: Delete \/shapes\/square\n(?:wrote \S+kept\/prod\/prod-before-del.*\n?){2}$/ };
 const namespace = '/api/v1/namespaces/kubectl-etcd';
 const inNamespace = (path: string, reply: object | number) => (stage: Stage) =>
   stage.apiServer.objects.set(`${namespace}${path}`, reply);
@@ -58,7 +58,7 @@ const defragments = /^etcd: Defragment via n2$/;
 
 export const commands: Readonly<Record<string, Row>> = {
   'put /colour blue': {
-    acts: /^etcd: Put \/colour\nwrote work\/colour\.11\.value mode 600/,
+    acts: /^etcd: Put \/colour\nwrote \S+kept\/prod\/colour\.11\.value mode 600/,
     guards: {
       'if another cluster is named': [/not-confirmed/, asIs, { line: 'put /colour blue --yes --cluster-name staging' }],
       'if the key has changed': [/key-changed/, meanwhile(written('/colour')), { changes: oldValueFile }],
@@ -66,14 +66,14 @@ export const commands: Readonly<Record<string, Row>> = {
       "if the value can't be encrypted": [/cannot-encrypt/, asIs, { line: 'put /colour blue --encrypt' }],
       'if the old value would overwrite a file': [
         /colour\.11-2\.value/,
-        file('work/colour.11.value'),
-        { changes: /^etcd: Put \/colour\nwrote work\/colour\.11-2\.value [^\n]*$/ },
+        file('.kube/kubectl-etcd/kept/prod/colour.11.value'),
+        { changes: /^etcd: Put \/colour\nwrote \S+kept\/prod\/colour\.11-2\.value [^\n]*$/ },
       ],
     },
   },
-  'del /colour': { acts: /^etcd: Delete \/colour\nwrote work\/colour\.11\.value mode 600/ },
+  'del /colour': { acts: /^etcd: Delete \/colour\nwrote \S+kept\/prod\/colour\.11\.value mode 600/ },
   'del /shapes --prefix': {
-    acts: /^etcd: Delete \/shapes\/round\netcd: Delete \/shapes\/square\nwrote work\/prod-before-del/,
+    acts: /^etcd: Delete \/shapes\/round\netcd: Delete \/shapes\/square\nwrote \S+kept\/prod\/prod-before-del/,
     guards: {
       'if a key is vital': [/change-dangerous/, asIs, { line: 'del /registry/ --prefix' }],
       'if the safety snapshot is damaged': [/exit 1$/, damagedSnapshot],

@@ -20,7 +20,8 @@ import { Etcd } from './etcd.ts';
 import { backupsOf } from './rows.ts';
 
 /** The files whose loss or change would matter. The agents' records and caches change all the time. */
-const watchedFiles = /^work\/|^n\d\/(?:backups\/|data\/|etcd\.json|state\/access\/(?!.*reached|\.))/;
+const watchedFiles =
+  /^work\/|^\.kube\/kubectl-etcd\/kept\/|^n\d\/(?:backups\/|data\/|etcd\.json|state\/access\/(?!.*reached|\.))/;
 
 export class Stage implements AsyncDisposable {
   readonly etcd = new Etcd();
@@ -144,6 +145,7 @@ export class Stage implements AsyncDisposable {
     for (const name of readdirSync(work)) {
       if (!name.startsWith('now.db')) rmSync(join(work, name), { recursive: true });
     }
+    rmSync(join(this.folder, '.kube/kubectl-etcd/kept'), { recursive: true, force: true });
     this.etcd.reset();
     this.apiServer.reset();
   }

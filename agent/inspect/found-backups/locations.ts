@@ -35,6 +35,11 @@ const sharedFolders = ['/srv', '/data', '/home', '/mnt'];
 /** An administrator's likely working directories during a repair. */
 const workingFolders = ['/root', '/opt', '/etc/kubernetes', '/etc/kubernetes/manifests'];
 
+/** Where the plugin keeps safety snapshots, in the home of whoever ran it on this node. */
+export function keptSnapshotsIn(home: string): SearchLocation {
+  return { folder: posix.join(home, '.kube/kubectl-etcd/kept'), depth: 1 };
+}
+
 const looksLikeBackupFolder = (name: string) => /etcd|back-?up|snapshots?(?!ter)/i.test(name);
 
 export function backupLocations(
@@ -54,6 +59,7 @@ export function backupLocations(
   }
   const commonLocations: SearchLocation[] = [
     ...backupFolders.map((folder) => ({ folder, depth: 6 })),
+    keptSnapshotsIn('/root'),
     ...generalFolders.map((folder) => ({ folder, depth: 6, folderFilter: looksLikeBackupFolder })),
     ...sharedFolders.map((folder) => ({ folder, depth: 7, folderFilter: looksLikeBackupFolder, hasUserFolders: true })),
   ];
@@ -86,9 +92,10 @@ export function isAgentOwnedFolder(name: string): boolean {
 }
 
 /**
- * Whether the path looks like a snapshot. Excludes manifests, recovery bundles, and Debian's own files in /var/backups.
+ * Whether the path looks like a snapshot. Excludes manifests, recovery bundles, old values, and Debian's own files
+ * in /var/backups.
  */
 export function mayBeSnapshot(path: string): boolean {
-  if (isCompanionFile(path) || path.includes('/snapd/')) return false;
+  if (isCompanionFile(path) || path.includes('/snapd/') || /\.value(\.age)?$/.test(path)) return false;
   return /etcd|snapshot/i.test(path) || /back-?up|snap|\.db\b|^db\b|^(Full|Incr)-\d/i.test(posix.basename(path));
 }

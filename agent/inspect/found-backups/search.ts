@@ -4,7 +4,7 @@ import { join, posix } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { SurveyedBackup } from '../../../core/base/protocol/found-backups.ts';
 import type { HostFilesystem } from '../../host/fs/root.ts';
-import { isAgentOwnedFolder, mayBeSnapshot, type SearchLocation } from './locations.ts';
+import { isAgentOwnedFolder, keptSnapshotsIn, mayBeSnapshot, type SearchLocation } from './locations.ts';
 
 export type BackupCandidate = Pick<SurveyedBackup, 'kind' | 'path' | 'sizeBytes' | 'modifiedAt'>;
 
@@ -138,6 +138,8 @@ class FolderWalker {
 }
 
 function subfolderLocations({ depth, folderFilter, hasUserFolders }: SearchLocation, folder: string): SearchLocation[] {
-  if (folderFilter === undefined || folderFilter(posix.basename(folder))) return [{ folder, depth: depth - 1 }];
-  return hasUserFolders === true ? [{ folder, depth: depth - 1, folderFilter }] : [];
+  const keptLocations = hasUserFolders === true ? [keptSnapshotsIn(folder)] : [];
+  if (folderFilter === undefined || folderFilter(posix.basename(folder)))
+    return [{ folder, depth: depth - 1 }, ...keptLocations];
+  return hasUserFolders === true ? [{ folder, depth: depth - 1, folderFilter }, ...keptLocations] : [];
 }

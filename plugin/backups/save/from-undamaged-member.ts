@@ -5,6 +5,7 @@ import { resolveSnapshotSourceNode } from '../../cluster/choose-member.ts';
 import type { ClusterNodeInfo, ClusterConnection } from '../../connect/agent/connection.ts';
 import type { CommandContext } from '../../connect/context.ts';
 import { Progress } from '../../report/progress.ts';
+import { keepSnapshot, type PlannedFile } from '../kept/keep-file.ts';
 import { saveSnapshot } from './save.ts';
 
 /**
@@ -60,18 +61,24 @@ export async function saveFromUndamagedMember<Result>(
   }
 }
 
-/** Saves a snapshot before keys are deleted. @throws {Failure} `snapshot-behind` unless it reaches `revision`. */
+/**
+ * Saves a snapshot before keys are deleted.
+ * @returns its path.
+ * @throws {Failure} `snapshot-behind` unless it reaches `revision`.
+ */
 export async function saveSafetySnapshot(
   connection: ClusterConnection,
-  file: string,
+  planned: PlannedFile,
   revision: number,
   context: CommandContext,
-): Promise<void> {
+): Promise<string> {
   const { terminal, signal } = context;
   using progress = new Progress(terminal, 'saving a snapshot');
-  const { manifest } = await saveFromUndamagedMember({ connection, from: undefined, context }, (node) =>
-    saveSnapshot({ connection, node, file, replace: false, progress, signal }),
-  );
+  const save = (file: string) =>
+    saveFromUndamagedMember({ connection, from: undefined, context }, (node) =>
+      saveSnapshot({ connection, node, file, replace: false, progress, signal }),
+    );
+  const { file, manifest } = await keepSnapshot(planned, save, context);
   if (manifest.revision < revision) {
     throw refusalFailure({
       reason: 'snapshot-behind',
@@ -79,4 +86,5 @@ export async function saveSafetySnapshot(
       next: advise`$ kubectl etcd doctor`,
     });
   }
+  return file;
 }

@@ -3,15 +3,15 @@ import { consentFlags, outputFlag } from '../../command-line/flags.ts';
 
 const deleteRetainedDataCommand = defineCommand({
   name: 'delete',
-  summary: 'Delete old data on all nodes',
+  summary: 'Delete old data on the nodes, or files on this machine',
   details: 'This cannot be undone. First make sure that the cluster is healthy and has a new snapshot.',
-  arguments: { '[id...]': 'Operations whose data to delete, as shown by "kept list"' },
+  arguments: { '[id...]': 'Operations or files, as shown by "kept list"' },
   connect: 'prefer-direct',
-  flags: { ...consentFlags, '--all': 'Delete the data of all operations' },
+  flags: { ...consentFlags, '--all': "Delete the data of all operations, and this cluster's files" },
   examples: { 'Delete the old data of a restore': 'kubectl etcd kept delete r-7kq2m' },
   exits: {
     done: 'deleted',
-    degraded: 'deleted, except for data that a node may still need; the output names it',
+    degraded: 'deleted, except on nodes that do not answer or may still need the data',
     refused: 'refused, because it was not confirmed or the operation is not finished',
   },
   run: async (input, { id: ids }) => (await import('./run-kept.ts')).runRetainedDataDelete({ ...input, ids }),
@@ -19,7 +19,7 @@ const deleteRetainedDataCommand = defineCommand({
 
 const list = defineCommand({
   name: 'list',
-  summary: 'List old data by node and size',
+  summary: 'List old data on the nodes, and files on this machine',
   connect: 'prefer-direct',
   flags: outputFlag('json or yaml'),
   examples: { 'See how much space old data takes': 'kubectl etcd kept list' },
@@ -29,8 +29,9 @@ const list = defineCommand({
 
 export const retainedDataCommands = defineGroup({
   name: 'kept',
-  summary: 'List and delete old data that operations left on the nodes',
-  details: 'Operations never delete data or manifests. They move them aside, so that you can roll back.',
+  summary: 'List and delete old data that commands have kept',
+  details:
+    'Operations never delete data or manifests. They move them aside on the nodes, so that you can roll back. Safety snapshots and old values are kept on this machine, in ~/.kube/kubectl-etcd/kept.',
   examples: { 'See how much space old data takes': 'kubectl etcd kept list' },
   commands: [list, deleteRetainedDataCommand],
 });

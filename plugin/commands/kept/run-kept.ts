@@ -1,13 +1,23 @@
+import { dirname } from 'node:path';
 import { inLines } from '../../../core/base/errors/advice.ts';
 import {
   wrongUsage,
   advise,
   exitCode,
-  type Failure,
+  catchFailure,
+  Failure,
   formatFailureSummary,
   wrongUsageFailure,
   type ExitCode,
 } from '../../../core/base/errors/failure.ts';
+import { once } from '../../../core/base/async/once.ts';
+import {
+  deleteKeptFile,
+  isKeptFileId,
+  keptFolderOf,
+  listKeptFiles,
+  type KeptFile,
+} from '../../backups/kept/kept-folder.ts';
 import type { CommandContext, CommandInput } from '../../connect/context.ts';
 import { readLiveCluster, requestRetainedData, type RetainedItem } from '../../operation/retained-data.ts';
 import { confirmDestructiveAction, type ConfirmationFlags } from '../../report/ask.ts';
@@ -21,59 +31,125 @@ import { combineRefusals } from '../../safety/refusals.ts';
 export async function runRetainedDataList({ context, open, flags }: CommandInput): Promise<ExitCode> {
   const { terminal } = context;
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
-  const { items, unreached } = await requestRetainedData(context, open, undefined);
-  if (format === 'json' || format === 'yaml') {
-    terminal.print(formatValue({ kept: items, notReached: [...unreached.keys()] }, format));
-  } else if (items.length === 0) terminal.note('No old data.');
-  else terminal.print(renderItems(items, context));
-  warnOfUnreachableNodes(terminal, unreached);
-  return unreached.size === 0 ? exitCode.done : exitCode.degraded;
+  const files = await listKeptFiles();
+  const { items, notReached } = await listOnNodes({ context, open: once(open) }, files.length > 0);
+  if (format === 'json' || format === 'yaml') terminal.print(formatValue({ kept: items, files, notReached }, format));
+  else if (items.length + files.length === 0) terminal.note('No old data.');
+  else terminal.print(renderAll(items, files, context));
+  return exitCode.done;
 }
 
-/** `kept delete`: the one command that deletes what operations have moved aside. */
-export async function runRetainedDataDelete(
-  input: CommandInput & {
-    readonly ids: readonly string[];
-    readonly flags: ConfirmationFlags & { readonly all?: boolean };
-  },
-): Promise<ExitCode> {
+type DeleteInput = CommandInput & {
+  readonly ids: readonly string[];
+  readonly flags: ConfirmationFlags & { readonly all?: boolean };
+};
+
+/** `kept delete`: the one command that deletes what other commands have moved aside or kept. */
+export async function runRetainedDataDelete(options: DeleteInput): Promise<ExitCode> {
+  const input = { ...options, open: once(options.open) };
   const { context, open, flags } = input;
   const { terminal, signal } = context;
-  const { items: allItems, connection } = await requestRetainedData(context, open, undefined);
-  const items = allItems.filter(({ held }) => held !== true);
-  const ids = flags.all === true ? [...new Set(items.map(({ operation }) => operation))] : input.ids;
-  if (ids.length === 0 && flags.all !== true) {
-    throw wrongUsage('name the operations whose old data to delete, or use --all', advise`$ kubectl etcd kept list`);
-  }
-  const unknownId = ids.find((id) => !items.some(({ operation }) => operation === id));
-  if (unknownId !== undefined) {
-    throw wrongUsageFailure({
-      reason: 'unknown-operation',
-      what: `there is no old data from operation ${unknownId}`,
-      next: advise`$ kubectl etcd kept list`,
-    });
-  }
-  const itemsToDelete = items.filter(({ operation }) => ids.includes(operation));
-  if (itemsToDelete.length === 0) {
+  const { items, files, cluster } = await selectForDeletion(input);
+  if (cluster === undefined || items.length + files.length === 0) {
     terminal.note('No old data.');
     return exitCode.done;
   }
-  terminal.note(`To be deleted, ${formatTotalSize(itemsToDelete)} in total:\n${renderItems(itemsToDelete, context)}`);
-  const loses = `the old data that is listed above (${formatTotalSize(itemsToDelete)})`;
-  await confirmDestructiveAction(flags, { terminal, cluster: connection.cluster.name, loses, signal });
-  const liveCluster = await readLiveCluster(connection, signal);
-  const result = await requestRetainedData(context, () => Promise.resolve(connection), { ids, liveCluster });
-  const [firstRefusal] = result.refusals;
-  // The agents refused every deletion.
-  if (firstRefusal !== undefined && result.refusals.length === itemsToDelete.length) {
-    throw combineRefusals('nothing was deleted', result.refusals);
+  const totalSize = formatTotalSize([...items, ...files]);
+  terminal.note(`To be deleted, ${totalSize} in total:\n${renderAll(items, files, context)}`);
+  const loses = `the old data that is listed above (${totalSize})`;
+  await confirmDestructiveAction(flags, { terminal, cluster, loses, signal });
+  const ids = [...new Set(items.map(({ operation }) => operation))];
+  const result =
+    ids.length === 0
+      ? undefined
+      : await requestRetainedData(context, open, { ids, liveCluster: await readLiveCluster(await open(), signal) });
+  const { items: deletedItems = [], refusals = [], unreached = [] } = result ?? {};
+  // The agents refused every deletion. The cluster may need its files for the same reason.
+  if (refusals.length > 0 && refusals.length === items.length) throw combineRefusals('nothing was deleted', refusals);
+  for (const file of files) await deleteKeptFile(file);
+  terminal.print(`Deleted ${formatTotalSize([...deletedItems, ...files])}.\n`);
+  for (const { message, advice: next } of refusals) {
+    terminal.doubt(inLines([message, ...(next === undefined ? [] : [advise`  ${next}`])]));
   }
-  terminal.print(`Deleted ${formatTotalSize(result.items)}.\n`);
-  for (const { message, advice: next } of result.refusals) {
-    terminal.note(inLines([`warning: ${message}`, ...(next === undefined ? [] : [advise`  ${next}`])]));
+  for (const [, failure] of unreached) throw failure;
+  return exitCode.done;
+}
+
+/** Finds what the user has named, and the cluster whose name confirms it. Files that are named by ID need no agent. */
+async function selectForDeletion(input: DeleteInput) {
+  const { ids, flags, open } = input;
+  const isAll = flags.all === true;
+  if (ids.length === 0 && !isAll) {
+    throw wrongUsage('name the operations or files to delete, or use --all', advise`$ kubectl etcd kept list`);
   }
-  for (const failure of result.unreached.values()) throw failure;
-  return firstRefusal === undefined ? exitCode.done : exitCode.degraded;
+  const allFiles = await listKeptFiles();
+  const needsNodes = isAll || !ids.every(isKeptFileId);
+  const connection = needsNodes ? await catchFailure(open()) : undefined;
+  const cluster = connection instanceof Failure ? undefined : connection?.cluster;
+  const files = allFiles.filter(({ id, path, cluster: name }) => {
+    if (!isAll || ids.includes(id)) return ids.includes(id);
+    return cluster === undefined ? name === flags.clusterName : dirname(path) === keptFolderOf(cluster);
+  });
+  // Several clusters may have the name in --cluster-name, so without a connection it must identify one folder.
+  const worksWithoutNodes = isAll && new Set(files.map(({ path }) => dirname(path))).size === 1;
+  const { items: allItems = [] } = needsNodes ? await listOnNodes(input, worksWithoutNodes) : {};
+  const items = allItems.filter(({ held, operation }) => held !== true && (isAll || ids.includes(operation)));
+  const knownIds = [...items.map(({ operation }) => operation), ...files.map(({ id }) => id)];
+  const unknownId = ids.find((id) => !knownIds.includes(id));
+  if (unknownId !== undefined) {
+    throw wrongUsageFailure({
+      reason: 'unknown-operation',
+      what: isKeptFileId(unknownId) ? `there is no ${unknownId}` : `there is no old data from operation ${unknownId}`,
+      next: advise`$ kubectl etcd kept list`,
+    });
+  }
+  const clusters = new Set([cluster?.name ?? [], ...files.map((file) => file.cluster)].flat());
+  if (clusters.size > 1) {
+    throw wrongUsage(
+      `these belong to several clusters: ${[...clusters].join(', ')}`,
+      'delete those of one cluster at a time',
+    );
+  }
+  return { items, files, cluster: [...clusters][0] };
+}
+
+/**
+ * Lists the old data on the nodes, and raises a doubt for each node that doesn't answer.
+ * @param isOptional if false, it is a failure that no agent answers.
+ */
+async function listOnNodes({ context, open }: Pick<CommandInput, 'context' | 'open'>, isOptional: boolean) {
+  const { terminal, signal } = context;
+  const reply = await catchFailure(requestRetainedData(context, open, undefined));
+  signal.throwIfAborted();
+  if (!(reply instanceof Failure)) {
+    for (const [node, { what, why }] of reply.unreached) {
+      terminal.doubt(`${node} is not listed: ${formatFailureSummary({ what, why })}`);
+    }
+    return { items: reply.items, notReached: [...reply.unreached.keys()] };
+  }
+  if (!isOptional) throw reply;
+  terminal.doubt(`the old data on the nodes is not listed: ${formatFailureSummary(reply)}`);
+  const connection = await catchFailure(open());
+  return { items: [], notReached: connection instanceof Failure ? [] : connection.nodes.map(({ name }) => name) };
+}
+
+function renderAll(items: readonly RetainedItem[], files: readonly KeptFile[], context: CommandContext): string {
+  return [
+    ...(items.length === 0 ? [] : [renderItems(items, context)]),
+    ...(files.length === 0 ? [] : [renderFiles(files, context)]),
+  ].join('\n');
+}
+
+function renderFiles(files: readonly KeptFile[], { terminal }: CommandContext): string {
+  const columns = [
+    { header: 'file', cell: ({ id }: KeptFile) => id },
+    { header: 'cluster', cell: ({ cluster }: KeptFile) => cluster },
+    { header: 'what', cell: ({ what }: KeptFile) => what },
+    { header: 'size', cell: ({ sizeBytes }: KeptFile) => formatSize(sizeBytes) },
+    { header: 'age', cell: ({ since }: KeptFile) => formatAge(Date.now() - Date.parse(since)) },
+    { header: 'path on this machine', cell: ({ path }: KeptFile) => path },
+  ];
+  return joinWithNewlines(renderTable(columns, files, { widthColumns: terminal.widthColumns, paint: terminal.paint }));
 }
 
 function renderItems(items: readonly RetainedItem[], { terminal }: CommandContext): string {
@@ -88,15 +164,6 @@ function renderItems(items: readonly RetainedItem[], { terminal }: CommandContex
   return joinWithNewlines(renderTable(columns, items, { widthColumns: terminal.widthColumns, paint: terminal.paint }));
 }
 
-function formatTotalSize(items: readonly RetainedItem[]): string {
+function formatTotalSize(items: readonly { readonly sizeBytes: number }[]): string {
   return formatSize(items.reduce((total, { sizeBytes }) => total + sizeBytes, 0));
-}
-
-function warnOfUnreachableNodes(
-  terminal: CommandContext['terminal'],
-  failuresByNode: ReadonlyMap<string, Failure>,
-): void {
-  for (const [node, { what, why }] of failuresByNode) {
-    terminal.note(`warning: ${node} is not listed: ${formatFailureSummary({ what, why })}`);
-  }
 }

@@ -1,4 +1,5 @@
 import {
+  ageIdentityFlag,
   consentFlags,
   dryRunFlag,
   etcdPrefixFlag,
@@ -62,6 +63,7 @@ export type LiveLsFlags = CommandFlags<typeof liveLsFlags>;
 
 export const putFlags = {
   '--file <file>': 'Read the value from this file',
+  ...ageIdentityFlag,
   '--encrypt': "Encrypt a plain value with the API server's key for this resource",
   '--lease <id>': 'Attach the key to this lease, or with 0 to none; default: keep its lease',
   '-n, --namespace <name>': 'Namespace of the object; default: default',

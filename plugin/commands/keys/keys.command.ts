@@ -28,13 +28,10 @@ export const put = defineCommand({
   name: 'put',
   summary: 'Write a key of the running etcd',
   details:
-    'For emergencies only: while the API server answers, use kubectl, which validates what you write. Saves the old value to the current directory, and writes only if the key has not changed in the meantime.',
+    'For emergencies only: while the API server answers, use kubectl, which validates what you write. Keeps the old value (see "kept list"), and writes only if the key has not changed in the meantime.',
   arguments: { '<key>': 'Key, or an object: deployment/cart', '[value]': 'New value; default: standard input' },
   flags: putFlags,
-  examples: {
-    'Put back an old value':
-      'kubectl etcd put /registry/configmaps/shop/cart --file registry-configmaps-shop-cart.4812.value',
-  },
+  examples: { 'Write a value from a file': 'kubectl etcd put /registry/configmaps/shop/cart --file cart.value' },
   withoutNode: true,
   exits: { done: 'written', ...keyChangeExitCodes },
   run: async (input, { key: target, value }) =>
@@ -45,7 +42,7 @@ export const del = defineCommand({
   name: 'del',
   summary: 'Delete keys of the running etcd',
   details:
-    'For emergencies only: while the API server answers, use kubectl delete, which runs finalizers. Either way, Kubernetes then deletes what the object owns, unless you use kubectl delete --cascade=orphan. Saves the old value to the current directory, or a snapshot if it deletes many keys.',
+    'For emergencies only: while the API server answers, use kubectl delete, which runs finalizers. Either way, Kubernetes then deletes what the object owns, unless you use kubectl delete --cascade=orphan. Keeps the old value, or a snapshot if it deletes many keys: see "kept list".',
   arguments: { '<key>': 'Key, or an object: deployment, deployment/cart', '[name]': 'Name of the object' },
   flags: deleteFlags,
   examples: {

@@ -8,16 +8,18 @@ import {
   nothingTouched,
 } from '../../../core/base/errors/failure.ts';
 import { defaultPrefix } from '../../../core/data/kubernetes/key-name.ts';
+import { keepOldValue, planKeptFile } from '../../backups/kept/keep-file.ts';
 import type { CommandInput } from '../../connect/context.ts';
 import { argumentsForKey, findKey, inspectChange, sendChange } from '../../keys/change/change-key.ts';
 import { LiveKeyReader } from '../../keys/live-keys.ts';
-import { decodeKeyAsUtf8 } from '../../keys/reader.ts';
+import { formatKey } from '../../keys/list-keys.ts';
 import { validateConfirmationFlags, confirmDestructiveAction } from '../../report/ask.ts';
 import { Progress } from '../../report/progress.ts';
 import { toSingleLine } from '../../report/text.ts';
 import { formatSize } from '../../report/units.ts';
+import { loadDecryptionKeys } from '../../snapshot-source/identities.ts';
 import type { ChangeFlags } from './flags.ts';
-import { readValueFile, saveOldValue } from '../../keys/change/old-value-file.ts';
+import { readValueFile } from '../../keys/change/old-value-file.ts';
 import type { KeyArguments } from '../../keys/resolve-key.ts';
 
 type Options = CommandInput<ChangeFlags> & Pick<KeyArguments, 'target' | 'name'>;
@@ -64,7 +66,8 @@ async function readNewValue({ value, flags, context }: Parameters<typeof runPut>
     throw wrongUsage('the value is not UTF-8 text', 'give it with --file FILE, or on standard input');
   }
   if (value !== undefined) return Buffer.from(value);
-  if (flags.file !== undefined) return await readValueFile(flags.file);
+  if (flags.file !== undefined)
+    return await readValueFile(flags.file, await loadDecryptionKeys(flags.identity, context));
   if (context.terminal.input.isTTY === true) throw wrongUsage('there is no value', valueAdvice);
   const stdinValue = await buffer(context.terminal.input);
   if (stdinValue.length > 0) return stdinValue;
@@ -88,9 +91,9 @@ async function changeKey(options: Options, newValue: Buffer | undefined): Promis
     revision: undefined,
   });
   const { key, currentEntry } = await findKey(reader, options, newValue !== undefined);
-  const displayKey = toSingleLine(decodeKeyAsUtf8({ key }));
+  const displayKey = formatKey({ key });
   const inspection = await inspectChange({ key, currentEntry, value: newValue, flags }, reader, signal);
-  const { value, backup, dangers, warnings, canSetLease } = inspection;
+  const { value, backup, dangers, warnings } = inspection;
   if (dangers.length > 0 && flags.allowDangerous !== true) {
     throw refusalFailure({
       reason: 'change-dangerous',
@@ -100,6 +103,7 @@ async function changeKey(options: Options, newValue: Buffer | undefined): Promis
     });
   }
   const { name: clusterName } = connection.cluster;
+  const keptFile = backup && (await planKeptFile(connection.cluster, backup.file));
   const keepsLease = value !== undefined && flags.lease === undefined;
   const oldLease = keepsLease ? undefined : (currentEntry?.lease ?? (value && '0'));
   const encryptionNote = inspection.isEncryptedHere ? ", encrypted with the API server's key" : '';
@@ -111,9 +115,10 @@ async function changeKey(options: Options, newValue: Buffer | undefined): Promis
       ? [`  current value: ${formatSize(backup.value.length)}, written at revision ${currentEntry.modRevision}`]
       : []),
     ...(value === undefined ? [] : [`  new value:     ${formatSize(value.length)}${encryptionNote}`]),
-    ...(backup === undefined ? [] : [`  so that you can undo this, the current value will be saved to ${backup.file}`]),
-    ...(oldLease === undefined || canSetLease ? [] : ['  warning: the agent is too old to restore the lease on undo']),
-    ...[...warnings, ...dangers].map((warning) => `  warning: ${toSingleLine(warning)}`),
+    ...(keptFile === undefined
+      ? []
+      : [`  so that you can undo this, the current value will be saved to ${keptFile.path}`]),
+    ...[...warnings, ...dangers].map((consequence) => `  note: ${toSingleLine(consequence)}`),
   ].join('\n');
   if (flags.dryRun === true) {
     terminal.print(`${planText}\n`);
@@ -121,13 +126,13 @@ async function changeKey(options: Options, newValue: Buffer | undefined): Promis
   }
   terminal.note(planText);
   await confirmDestructiveAction(flags, { terminal, cluster: clusterName, signal });
-  const oldValueFile = backup && (await saveOldValue(backup.file, backup.value));
+  const oldValueFile = backup && keptFile && (await keepOldValue(keptFile, backup.value));
   const keyArguments = await argumentsForKey(key, reader, flags.etcdPrefix);
   using _progress = new Progress(terminal, 'waiting for etcd');
   const revision = await sendChange({ key, currentEntry, value, flags }, reader, signal);
   const undoArguments = [
     ...(oldValueFile === undefined ? ['del', ...keyArguments] : ['put', ...keyArguments, '--file', oldValueFile]),
-    ...(oldValueFile === undefined || oldLease === undefined || !canSetLease ? [] : ['--lease', oldLease]),
+    ...(oldValueFile === undefined || oldLease === undefined ? [] : ['--lease', oldLease]),
     ...(flags.etcdPrefix === defaultPrefix ? [] : ['--etcd-prefix', flags.etcdPrefix]),
     ...(inspection.isUndoDangerous ? ['--allow-dangerous'] : []),
   ];

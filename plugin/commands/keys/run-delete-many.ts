@@ -1,6 +1,7 @@
 import { wrongUsage, advise, exitCode, type ExitCode } from '../../../core/base/errors/failure.ts';
 import { formatSize } from '../../../core/base/files/format-size.ts';
 import { parseDurationFlag } from '../../../core/base/time/time-flag.ts';
+import { planKeptSnapshot } from '../../backups/kept/keep-file.ts';
 import { saveSafetySnapshot } from '../../backups/save/from-undamaged-member.ts';
 import { openCluster } from '../../command-line/open-cluster.ts';
 import type { ClusterConnection } from '../../connect/agent/connection.ts';
@@ -21,7 +22,6 @@ import { runCompact } from '../../repairs/defrag/run-compact.ts';
 import { askLine, validateConfirmationFlags, confirmDestructiveAction } from '../../report/ask.ts';
 import { formatCount } from '../../report/format-count.ts';
 import { joinWithNewlines, toSingleLine, joinMessageLines } from '../../report/text.ts';
-import { formatFileTimestamp } from '../../report/units.ts';
 import type { DeleteFlags } from './flags.ts';
 import type { KeyArguments } from '../../keys/resolve-key.ts';
 import { SelectedKeys } from '../../keys/change/selected-keys.ts';
@@ -51,17 +51,17 @@ export async function runDeleteMany(options: Options): Promise<ExitCode> {
   const totals = await measureSelection(selection, reader, selectedKeys);
   assertDeletable(totals, options);
   const { name: clusterName } = connection.cluster;
-  const snapshotFile = `${clusterName.replaceAll('/', '-')}-before-del-${formatFileTimestamp(new Date())}.db`;
+  const keptFile = await planKeptSnapshot(connection.cluster, 'before-del');
   const planText = joinWithNewlines([
     `Delete ${formatCount(totals.keys, 'key')} (about ${formatSize(totals.sizeBytes)}) from ${clusterName}: ${describeSelection(options)}`,
     ...(flags.prefix === true ? [`  resources affected include: ${toSingleLine(totals.resources.join(', '))}`] : []),
     ...(totals.unknownAgeCount === 0
       ? []
       : [`  not deleted: ${formatCount(totals.unknownAgeCount, 'key')} whose age is unknown`]),
-    `  a snapshot of the whole database will be saved first, to ${snapshotFile}`,
+    `  a snapshot of the whole database will be saved first, to ${keptFile.path}`,
     '  unlike kubectl delete, this does not run their finalizers',
     '  if a controller keeps creating these objects, stop it first',
-    ...[...totals.warnings, ...totals.dangers].map((warning) => `  warning: ${toSingleLine(warning)}`),
+    ...[...totals.warnings, ...totals.dangers].map((consequence) => `  note: ${toSingleLine(consequence)}`),
   ]);
   if (flags.dryRun === true) {
     terminal.print(planText);
@@ -74,9 +74,9 @@ export async function runDeleteMany(options: Options): Promise<ExitCode> {
     loses: formatCount(totals.keys, 'key'),
     signal,
   });
-  // Send an empty request first, so that an agent that is too old fails before the slow snapshot.
+  // Send an empty request first, so that a refusal comes before the slow snapshot.
   const { mostRanges: maxRanges } = await sendDeletionBatch(reader, { ranges: [], revision: 0 });
-  await saveSafetySnapshot(connection, snapshotFile, totals.revision, context);
+  const snapshotFile = await saveSafetySnapshot(connection, keptFile, totals.revision, context);
   const deletedCount = await deleteAll(batchSelectedKeyRanges(selectedKeys, totals, maxRanges), totals, {
     reader,
     file: snapshotFile,
@@ -91,10 +91,10 @@ export async function runDeleteMany(options: Options): Promise<ExitCode> {
   );
   const remainingCount = totals.keys - deletedCount;
   if (remainingCount > 0) {
-    terminal.note(`warning: ${remainingCount} keys were changed or deleted by others in the meantime; run this again`);
+    terminal.doubt(`${remainingCount} keys were changed or deleted by others in the meantime; run this again`);
   }
   await offerToReclaim(options, connection);
-  return remainingCount > 0 ? exitCode.degraded : exitCode.done;
+  return exitCode.done;
 }
 
 function checkArguments({ target, name, flags }: Options): void {

@@ -11,7 +11,7 @@ import {
 } from '../../command-line/flags.ts';
 
 export const salvageFlags = {
-  '--to <file>': 'Write the snapshot to this file; default: salvaged-TIME.db',
+  '--to <file>': 'Write the snapshot to this file; default: a private file, which "kept list" shows',
   ...overwriteFlag,
   '--node <name>': 'Salvage the member on this node; default: the one with the newest data',
   '--revision <number>': 'Go back to this older revision: of SOURCE, or without SOURCE of the running etcd',

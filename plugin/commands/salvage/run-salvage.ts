@@ -4,7 +4,6 @@ import type { CommandInput } from '../../connect/context.ts';
 import { runRepair } from '../../operation/run-repair.ts';
 import { proposeSalvage } from '../../repairs/salvage/salvage.ts';
 import { assertCanConfirm, validateConfirmationFlags } from '../../report/ask.ts';
-import { formatFileTimestamp } from '../../report/units.ts';
 import type { SalvageFlags } from './flags.ts';
 
 export async function runSalvage(
@@ -15,8 +14,7 @@ export async function runSalvage(
   checkFlags(source, flags);
   const open = once(input.open);
   if (restore && !dryRun) assertCanConfirm(flags, context.terminal, (await open()).cluster.name);
-  const outputFile = flags.to ?? (restore ? undefined : `salvaged-${formatFileTimestamp(new Date())}.db`);
-  const request = { ...flags, source, restore, to: dryRun ? undefined : outputFile };
+  const request = { ...flags, source, restore, to: dryRun ? undefined : flags.to };
   return await runRepair(proposeSalvage, request, { ...input, open });
 }
 

@@ -158,9 +158,8 @@ async function propose(repair: Repair, { deadNodes }: Cluster, sources: RepairSo
     case 'rollback':
       return (await import('../../operation/resume/run-rollback.ts')).proposeRollback(repair, sources);
     case 'save': {
-      const { runSave } = await import('../../backups/save/run-save.ts');
-      const run = ({ context }: RunContext) =>
-        runSave({ to: repair.file, flags: { from: repair.node, encryption: true }, context, open: sources.open });
+      const { saveBeforeFix } = await import('./save-before-fix.ts');
+      const run = ({ context }: RunContext) => saveBeforeFix(repair, { context, open: sources.open });
       return { is: 'action', lines: '', effects: [], objections: [], warnings: [], run };
     }
   }

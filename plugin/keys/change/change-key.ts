@@ -1,16 +1,13 @@
 /** Finds the key for `put` or `del`, works out the risks of the change and of its undo, and makes the change. */
 import type { BodyOf } from '../../../core/api/routes/endpoint.ts';
 import { keyApi } from '../../../core/api/routes/keys.ts';
-import { nodeStateApi } from '../../../core/api/routes/node-state.ts';
 import type { Message } from '../../../core/base/errors/advice.ts';
-import { advise, catchFailure, Failure, nothingTouched, refusalFailure } from '../../../core/base/errors/failure.ts';
+import { advise, Failure, nothingTouched, refusalFailure } from '../../../core/base/errors/failure.ts';
 import { activeEncryptionProvider } from '../../../core/data/keyspace/decryptable.ts';
 import type { KeyInspection } from '../../../core/data/keyspace/key-facts.ts';
 import { parseEncryptedValueHeader } from '../../../core/data/kubernetes/encryption.ts';
 import { parseObjectKey, resourceKeyPrefixes, type ParsedObjectKey } from '../../../core/data/kubernetes/key-name.ts';
 import { decodeObject } from '../../../core/data/kubernetes/object.ts';
-import { isAgentTooOld } from '../../../core/base/protocol/older-agents.ts';
-import { upgradeAgentsAdvice } from '../../../core/base/versions/upgrade-advice.ts';
 import { resolveResourceName } from '../custom-resources.ts';
 import type { LiveKeyReader } from '../live-keys.ts';
 import { decodeKeyAsUtf8, encodeKeyAsByteString, type KeyWithValue, type ListedKey } from '../reader.ts';
@@ -90,10 +87,8 @@ interface KeyChangeInspection extends DeletionCascade {
   /** The bytes to store. */
   readonly value: Buffer | undefined;
   readonly isEncryptedHere: boolean;
-  /** The bytes that are stored now, and where to save them. */
+  /** The bytes that are stored now, and the name of the file for them. */
   readonly backup: { readonly value: Buffer; readonly file: string } | undefined;
-  /** False for older agents, which can't attach a key to a lease. */
-  readonly canSetLease: boolean;
   /** Whether the undo will need --allow-dangerous. */
   readonly isUndoDangerous: boolean;
 }
@@ -103,7 +98,7 @@ const maxSamples = 3;
 
 /**
  * Works out what `put` or `del` would store, how to undo the change, and the risks of both. Changes nothing.
- * @throws {Failure} `key-changed`, `cannot-encrypt`; another if the agent is too old for --lease.
+ * @throws {Failure} `key-changed`, `cannot-encrypt`.
  */
 export async function inspectChange(
   change: RequestedChange,
@@ -121,13 +116,8 @@ export async function inspectChange(
   const encryptAs =
     isPlaintext && (flags.encrypt === true || savedFileKind === 'value') ? objectKey?.resource : undefined;
   const request = keyApi.inspect.request({ body: { key, value: newValue?.toString('base64'), encryptAs } });
-  const reply = await catchFailure(reader.session.ask(request, { timeoutMs, signal }));
-  const isOldAgent = reply instanceof Failure;
-  // An older agent would silently ignore --lease.
-  if (isOldAgent && (!isAgentTooOld(reply) || flags.lease !== undefined)) throw reply;
-  const readState = () => reader.session.ask(nodeStateApi.current.request(), { timeoutMs, signal });
-  const facts: KeyInspection = isOldAgent ? { encryption: objectKey && (await readState()).encryption } : reply;
-  if (!isOldAgent && facts.stored?.modRevision !== currentEntry?.modRevision) {
+  const facts = await reader.session.ask(request, { timeoutMs, signal });
+  if (facts.stored?.modRevision !== currentEntry?.modRevision) {
     throw refusalFailure({
       reason: 'key-changed',
       what: 'another client has just changed this key',
@@ -137,7 +127,7 @@ export async function inspectChange(
   const provider = objectKey && activeEncryptionProvider(objectKey.resource, facts.encryption ?? undefined)?.provider;
   const encrypted = fromBase64(facts.encrypted);
   const mustEncrypt = flags.encrypt === true ? isPlaintext : encryptAs !== undefined && provider !== undefined;
-  if (mustEncrypt && encrypted === undefined) throw cannotEncryptFailure(facts, provider, isOldAgent);
+  if (mustEncrypt && encrypted === undefined) throw cannotEncryptFailure(facts, provider);
 
   const resourceContext = objectKey && (await readResourceContext(objectKey, facts, { reader, etcdPrefix }));
   const findDangers = async (value: ProposedValue | undefined) => {
@@ -155,7 +145,6 @@ export async function inspectChange(
     storedValue !== undefined && currentEntry?.value.equals(storedValue) === false ? currentEntry.value : undefined;
   const isUnexpectedlyPlaintext =
     storedValue !== undefined && provider !== undefined && parseEncryptedValueHeader(storedValue) === undefined;
-  const oldAgentWarning = `the agent on ${reader.session.node} is too old to save the old value encrypted; to update it: kubectl etcd install`;
   const ownerLookup = new OwnerLookup(reader, etcdPrefix);
   const newPlaintext = proposedValue?.decrypted ?? proposedValue?.stored;
   const cascade = await predictKeyChangeCascade(
@@ -171,14 +160,9 @@ export async function inspectChange(
     isEncryptedHere: encrypted !== undefined,
     backup: currentEntry && {
       value: storedValue ?? currentEntry.value,
-      file: oldValueFileName(keyText, currentEntry.modRevision, isUnexpectedlyPlaintext && !isOldAgent),
+      file: oldValueFileName(keyText, currentEntry.modRevision, isUnexpectedlyPlaintext),
     },
-    canSetLease: !isOldAgent,
-    dangers: [
-      ...(await findDangers(proposedValue)),
-      ...cascade.dangers,
-      ...(isUnexpectedlyPlaintext && isOldAgent ? [oldAgentWarning] : []),
-    ],
+    dangers: [...(await findDangers(proposedValue)), ...cascade.dangers],
     warnings: cascade.warnings,
     isUndoDangerous:
       undoCascade.dangers.length > 0 ||
@@ -210,11 +194,7 @@ async function readResourceContext(
   };
 }
 
-function cannotEncryptFailure(
-  { encryption }: KeyInspection,
-  provider: string | undefined,
-  isOldAgent: boolean,
-): Failure {
+function cannotEncryptFailure({ encryption }: KeyInspection, provider: string | undefined): Failure {
   const refusal = (why: string, next: Message) =>
     refusalFailure({
       reason: 'cannot-encrypt',
@@ -227,7 +207,6 @@ function cannotEncryptFailure(
     return refusal('this node has no readable encryption configuration of an API server', kubectlAdvice);
   }
   if (provider === undefined) return refusal('the API server does not encrypt this key', 'leave out --encrypt');
-  if (provider !== 'kms' && isOldAgent) return refusal('the agent is too old for that', upgradeAgentsAdvice);
   return refusal(`the key of provider ${provider} is not available on the node`, kubectlAdvice);
 }
 

@@ -1,8 +1,10 @@
-/** The file in which `put` and `del` save a key's old value: its bytes and nothing else. */
+/** The file in which `put` and `del` save a key's old value: its bytes and nothing else, perhaps encrypted with age. */
 import { readFile } from 'node:fs/promises';
 import { basename } from 'node:path';
-import { advise, asFailure, systemErrorCode, nothingTouched } from '../../../core/base/errors/failure.ts';
-import { createDurably } from '../../../core/base/files/durable.ts';
+import { ageHeaderOf, resolveAgeFileKey, type DecryptionKeys } from '../../../core/backups/seal/unseal.ts';
+import { asFailure } from '../../../core/base/errors/failure.ts';
+
+const fileNamePattern = /^(.*)\.\d+(?:-\d+)?(\.plain)?\.value(\.age)?$/;
 
 /** Leaves room for the rest of the name within the 255 bytes that file systems allow. */
 const maxStemLength = 220;
@@ -22,37 +24,26 @@ export function oldValueFileName(key: string, modRevision: number, isPlain: bool
  * the `.plain` suffix.
  */
 export function oldValueFileKind(file: string | undefined, key: string): 'value' | 'plain' | undefined {
-  const [, stem, plainSuffix] = /^(.*)\.\d+(?:-\d+)?(\.plain)?\.value$/.exec(basename(file ?? '')) ?? [];
+  const [, stem, plainSuffix] = fileNamePattern.exec(basename(file ?? '')) ?? [];
   if (stem?.slice(0, maxStemLength) !== keyToFileStem(key).slice(0, maxStemLength)) return undefined;
   return plainSuffix === undefined ? 'value' : 'plain';
 }
 
 /**
- * Saves the value with mode 0600, since it may be a Secret. Never overwrites a file, because another key or cluster can
- * produce the same file name.
- * @returns the file name that was used.
- * @throws {Failure} `old-value-not-kept`.
+ * Reads the value for `put`. Decrypts only old values that we have encrypted: any other age file is itself the value.
+ * @throws {Failure} `value-unreadable`; the errors of decryption.
  */
-export async function saveOldValue(preferredName: string, value: Buffer): Promise<string> {
-  for (let attempt = 1; ; attempt += 1) {
-    const file = attempt === 1 ? preferredName : preferredName.replace(/(\.plain)?\.value$/, `-${attempt}$&`);
-    try {
-      await createDurably(file, value);
-      return file;
-    } catch (error) {
-      if (systemErrorCode(error) === 'EEXIST') continue;
-      throw asFailure(error, {
-        reason: 'old-value-not-kept',
-        what: `cannot save the old value to ${file}`,
-        next: advise`${nothingTouched}; run the command in a directory that you can write to`,
-      });
-    }
-  }
-}
-
-/** @throws {Failure} `value-unreadable`. */
-export async function readValueFile(file: string): Promise<Buffer> {
-  return await readFile(file).catch((error: unknown) => {
+export async function readValueFile(file: string, identities: DecryptionKeys): Promise<Buffer> {
+  const fail = (error: unknown) => {
     throw asFailure(error, { reason: 'value-unreadable', what: `cannot read ${file}` });
-  });
+  };
+  const content = await readFile(file).catch(fail);
+  const [, , , ageSuffix] = fileNamePattern.exec(basename(file)) ?? [];
+  const header = ageSuffix === undefined ? undefined : await ageHeaderOf(ReadableStream.from([content]));
+  if (header === undefined) return content;
+  // Don't use `decryptAndDecompress`, which would also unpack a value that is itself compressed.
+  const fileKey = await resolveAgeFileKey(header, identities);
+  const decrypter = new (await import('age-encryption')).Decrypter();
+  decrypter.addIdentity({ unwrapFileKey: () => fileKey });
+  return await decrypter.decrypt(content).then((bytes) => Buffer.from(bytes), fail);
 }

@@ -19,6 +19,7 @@ import { readKeys } from '../../../core/data/keyspace/keyspace.ts';
 import { keepPolling, pollUntil } from '../../../core/base/time/poll.ts';
 import { describeRunningFormerMembers } from '../../../core/base/protocol/former-members.ts';
 import { tooOldFailure } from '../../../core/base/protocol/older-agents.ts';
+import { keepSnapshot, planKeptSnapshot } from '../../backups/kept/keep-file.ts';
 import { saveSnapshot } from '../../backups/save/save.ts';
 import { type Cluster, reachableNode, type ReachableNode } from '../../cluster/cluster.ts';
 import { inspect } from '../../cluster/inspect.ts';
@@ -43,7 +44,7 @@ import {
 } from '../../operation/propose.ts';
 import { formatValue } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
-import { formatFileTimestamp } from '../../report/units.ts';
+import type { Dialog } from '../../report/terminal.ts';
 
 const stopTimeoutMs = 120_000;
 const readTimeoutMs = 15_000;
@@ -104,7 +105,7 @@ async function draftFence(_: object, sources: RepairSources): Promise<Draft> {
     using progress = new Progress(terminal, `stopping etcd and the control plane on ${document.nodes.join(', ')}`);
     await stopMembers(targets, { connection, cluster, signal });
     progress.wait('reading the old data');
-    const writes = await saveAndFindOldWrites(targets, { connection, progress, signal });
+    const writes = await saveAndFindOldWrites(targets, { connection, progress, terminal, signal });
     progress.end();
     if (format === 'json' || format === 'yaml') terminal.print(formatValue({ ...document, writes }, format));
     else terminal.printAdvice(formatReport(document.nodes, writes, cluster));
@@ -282,7 +283,10 @@ type OldWrites = { readonly node: string; readonly keptRevision: number } & (
 /** Saves and reads the newest data of each old cluster. The members have stopped, so no write can be missed. */
 async function saveAndFindOldWrites(
   targets: readonly ReturnedMember<ReachableNode>[],
-  options: Pick<RepairSources, 'progress' | 'signal'> & { readonly connection: ClusterConnection },
+  options: Pick<RepairSources, 'progress' | 'signal'> & {
+    readonly connection: ClusterConnection;
+    readonly terminal: Dialog;
+  },
 ): Promise<OldWrites[]> {
   const { connection, signal } = options;
   const inspectTargets = () => inspect(restrictToNodes(nodeNamesOf(targets), connection), ['state'], { signal });
@@ -313,28 +317,24 @@ async function saveAndFindOldWrites(
     // A member that lists only itself may have started a new cluster, with unrelated revisions. Treat all of its keys
     // as changed.
     const keptRevision = members?.length === 1 ? 0 : recordedRevision;
-    const file = `${connection.cluster.name.replaceAll('/', '-')}-old-${node}-${formatFileTimestamp(new Date())}.db`;
-    const saveResult = await catchFailure(
-      saveSnapshot({
+    const save = async (file: string) => {
+      const { manifest } = await saveSnapshot({
         ...options,
         node: getNodeByName(connection, node),
         file,
         replace: false,
         fromDataCopy: true,
         outside: Promise.resolve(`the cluster has gone on without ${node}`),
-      }),
+      });
+      return { manifest, changed: await keysChangedAfter(keptRevision, file, signal) };
+    };
+    const saved = await catchFailure(
+      keepSnapshot(await planKeptSnapshot(connection.cluster, `old-${node}`), save, options),
     );
     signal.throwIfAborted();
-    if (saveResult instanceof Failure) writes.push({ node, keptRevision, unread: saveResult.message });
-    else {
-      writes.push({
-        node,
-        keptRevision,
-        file,
-        revision: saveResult.manifest.revision,
-        changed: await keysChangedAfter(keptRevision, file, signal),
-      });
-    }
+    if (saved instanceof Failure) writes.push({ node, keptRevision, unread: saved.message });
+    else
+      writes.push({ node, keptRevision, file: saved.file, revision: saved.manifest.revision, changed: saved.changed });
   }
   return writes;
 }

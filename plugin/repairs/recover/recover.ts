@@ -4,6 +4,7 @@ import { advise, Failure, refusalFailure } from '../../../core/base/errors/failu
 import type { NodeState } from '../../../core/cluster/operation/messages.ts';
 import type { Plan } from '../../../core/cluster/operation/plan.ts';
 import { hostOf } from '../../../core/base/network/url.ts';
+import { keepSnapshot, planKeptSnapshot } from '../../backups/kept/keep-file.ts';
 import { saveSnapshot } from '../../backups/save/save.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import { chooseSurvivor } from '../../cluster/survivors/choose-survivor.ts';
@@ -25,7 +26,6 @@ import {
   type PreparationDraft,
 } from '../../operation/propose.ts';
 import { formatCount } from '../../report/format-count.ts';
-import { formatFileTimestamp } from '../../report/units.ts';
 import { expectedEffects } from '../../safety/effects.ts';
 import { combineRefusals } from '../../safety/refusals.ts';
 import type { DecryptionKeyFlags } from '../../snapshot-source/flags.ts';
@@ -163,7 +163,7 @@ export async function draftRecoveryByRestore(
 ): Promise<Draft> {
   const { survivor, others, blockedNodes } = recovery;
   const connection = await open();
-  const file = `${connection.cluster.name.replaceAll('/', '-')}-recover-${formatFileTimestamp(new Date())}.db`;
+  const keptFile = await planKeptSnapshot(connection.cluster, 'recover');
   const targetNodes = [survivor.name, ...others.map(({ name }) => name).filter((name) => !blockedNodes.has(name))];
   // Declare the effects now, for the safety review. The restore gets its own review, but only after the data is saved,
   // and that review doesn't know where the snapshot came from.
@@ -181,7 +181,15 @@ export async function draftRecoveryByRestore(
     for (const line of uncommittedEntryLines(survivor)) terminal.note(line);
     const { warnings, losses } = uncomparedData(recovery);
     for (const line of warnings) terminal.note(`warning: ${line}`);
-    await saveSurvivorData(survivor, { connection, file, progress: planningContext.progress, signal });
+    const { progress } = planningContext;
+    progress.wait(`saving the data of ${survivor.name} to ${keptFile.path}`);
+    const source = {
+      connection,
+      node: getNodeByName(connection, survivor.name),
+      fromDataCopy: savesFromDataCopy(survivor),
+    };
+    const save = (file: string) => saveSnapshot({ ...source, file, replace: false, progress, signal });
+    const { file } = await keepSnapshot(keptFile, save, { terminal, signal });
     // Skip the no-quorum check if members drop writes, because they still confirm reads as if they had a quorum.
     const assumptions = dropsWrites(recovery) ? [] : noQuorumAssumptions(recovery);
     const draft = await draftRestore({ snapshot: file, isJustSaved: true, nodes: targetNodes, dead }, planningContext);
@@ -189,7 +197,7 @@ export async function draftRecoveryByRestore(
       ? draft
       : { ...draft, assumes: assumptions, losses: [...losses, ...(draft.losses ?? [])] };
   };
-  const preview = { cluster: connection.cluster.name, file, targetNodes };
+  const preview = { cluster: connection.cluster.name, file: keptFile.path, targetNodes };
   return {
     is: 'preparation',
     lines: await withClusterApiAdvice(formatRestorePreview(recovery, preview), { connection, recovery, signal }),
@@ -197,20 +205,6 @@ export async function draftRecoveryByRestore(
     expects: { effects, cluster: recovery.inspection, consent: newClusterConsent },
     prepare,
   };
-}
-
-async function saveSurvivorData(
-  survivor: RecoveryInput['survivor'],
-  options: Pick<PlanningContext, 'progress' | 'signal'> & {
-    readonly connection: ClusterConnection;
-    readonly file: string;
-  },
-): Promise<void> {
-  const { connection, file, progress, signal } = options;
-  progress.wait(`saving the data of ${survivor.name} to ${file}`);
-  const node = getNodeByName(connection, survivor.name);
-  const fromDataCopy = savesFromDataCopy(survivor);
-  await saveSnapshot({ connection, node, file, replace: false, fromDataCopy, progress, signal });
 }
 
 /**

@@ -3,6 +3,7 @@ import { sep } from 'node:path';
 import { exitCode, type ExitCode, Failure, catchFailure, advise } from '../../../core/base/errors/failure.ts';
 import type { RandomAccessSource } from '../../../core/base/files/source.ts';
 import { quotedCommand } from '../../../core/base/text/shell.ts';
+import { keepSnapshot, planKeptSnapshot } from '../../backups/kept/keep-file.ts';
 import { requireUnusedPath, saveSnapshot } from '../../backups/save/save.ts';
 import { snapshotSourceNodes } from '../../cluster/cluster.ts';
 import { healthFacts, inspect } from '../../cluster/inspect.ts';
@@ -44,7 +45,7 @@ export interface SalvageRequest extends DecryptionKeyFlags {
   readonly exact?: boolean;
   /** False to only write the snapshot. Default: true. */
   readonly restore?: boolean;
-  /** Where to keep the snapshot. Default: a temporary file. */
+  /** Where to keep the snapshot. Default: the kept folder, or a temporary file if the snapshot is restored. */
   readonly to?: string | undefined;
   /** Whether `to` may be replaced. */
   readonly force?: boolean;
@@ -86,17 +87,22 @@ export async function draftSalvage(request: SalvageRequest, planningContext: Pla
   const document = salvageReportToJsonOutput(salvageResult);
   const output = { lines: advise`${report}\nNothing was changed. To restore this: $ ${restoreCommand}\n`, document };
   const exit = salvageResult.report.isExact ? exitCode.done : exitCode.degraded;
-  const writeSnapshot = async (progress: Progress): Promise<string> => {
-    const file = to ?? resources.use(await PrivateTempDirectory.create(0)).file('salvaged.db');
-    // Record the cluster in the manifest. If the kube-system namespace is lost, nothing else says which cluster the
-    // snapshot is for.
-    const cluster = source === undefined || restore ? (await open()).cluster : undefined;
-    await writeSalvagedSnapshot(salvageResult, { file, replace, cluster, progress, signal });
-    return file;
+  // Record the cluster in the manifest. If the kube-system namespace is lost, nothing else says which cluster the
+  // snapshot is for.
+  const findCluster = async () => (source === undefined || restore ? (await open()).cluster : undefined);
+  const writeSnapshot = async (file: string, progress: Progress) => {
+    const cluster = await findCluster();
+    return { file, manifest: await writeSalvagedSnapshot(salvageResult, { file, replace, cluster, progress, signal }) };
   };
-  const run: ActionDraft['run'] = async ({ context: { terminal }, format }) => {
+  const run: ActionDraft['run'] = async ({ context, format }) => {
+    const { terminal } = context;
     using progress = new Progress(terminal, 'writing the snapshot');
-    const file = await writeSnapshot(progress);
+    const write = (file: string) => writeSnapshot(file, progress);
+    const owner = (await findCluster()) ?? { name: 'unknown', uid: undefined };
+    const { file } =
+      to === undefined
+        ? await keepSnapshot(await planKeptSnapshot(owner, 'salvaged'), write, context)
+        : await write(to);
     const text = advise`${report}\nSaved ${file}. To use it: $ kubectl etcd restore ${file}\n`;
     terminal.printAdvice(
       format === 'json' || format === 'yaml' ? formatValue({ file, ...document }, format) : text,
@@ -109,7 +115,8 @@ export async function draftSalvage(request: SalvageRequest, planningContext: Pla
   const isJustSaved = saved !== undefined;
   const salvagedNode = source === undefined && !isJustSaved ? salvageResult.name : undefined;
   const draftRestoreOfSalvage = async (currentContext: PlanningContext): Promise<Draft> => {
-    const snapshot = await writeSnapshot(currentContext.progress);
+    const snapshot = to ?? resources.use(await PrivateTempDirectory.create(0)).file('salvaged.db');
+    await writeSnapshot(snapshot, currentContext.progress);
     const draft = await catchFailure(draftRestore({ ...request, snapshot, salvagedNode, isJustSaved }, currentContext));
     if (draft instanceof Failure) return { is: 'refusal', failure: draft, report };
     if (draft.is === 'refusal') return { ...draft, report };

@@ -2,6 +2,7 @@ import { expect, test } from '@jest/globals';
 import { rename, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { backupLocations } from '../../../agent/inspect/found-backups/locations.ts';
 import { searchLocationsForBackups } from '../../../agent/inspect/found-backups/search.ts';
 import { isLeftInPlace, otherDataDirLocations } from '../../../agent/inspect/other-data-dirs.ts';
 import type { EtcdSetup } from '../../../core/base/protocol/messages.ts';
@@ -21,6 +22,18 @@ test('searches the usual places, other disks and the folders in earlier manifest
   const locations = await otherDataDirLocations(etcd as EtcdSetup, host.root);
   const { candidates } = await searchLocationsForBackups(locations, { root: host.root, ownMember: undefined });
   expect(candidates.map(({ path }) => path).sort()).toEqual(expected.map((folder) => `${folder}/member`));
+});
+
+test('finds the snapshots that the plugin has kept on this node, but not its old values', async () => {
+  const folders = ['/home/anna', '/root'].map((home) => `${home}/.kube/kubectl-etcd/kept/prod`);
+  await using host = await scratchRoot(
+    Object.fromEntries(
+      folders.flatMap((folder) => ['a.db', 'a.db.json', 'key.7.value'].map((name) => [`${folder}/${name}`, ''])),
+    ),
+  );
+  const options = { root: host.root, ownMember: undefined };
+  const { candidates } = await searchLocationsForBackups(backupLocations(undefined, 'everywhere'), options);
+  expect(candidates.map(({ path }) => path).sort()).toEqual(folders.map((folder) => `${folder}/a.db`));
 });
 
 test('a data directory is left in place until somebody renames it', async () => {

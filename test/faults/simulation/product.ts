@@ -40,6 +40,8 @@ import type * as blockReader from '../../../core/base/protocol/block-reader.ts';
 import type * as blockWriter from '../../../core/base/protocol/block-writer.ts';
 import type * as verify from '../../../core/data/snapshot/verify.ts';
 import type * as readWal from '../../../core/data/wal/read-wal.ts';
+import type * as keepFile from '../../../plugin/backups/kept/keep-file.ts';
+import type * as keptFolder from '../../../plugin/backups/kept/kept-folder.ts';
 import type * as save from '../../../plugin/backups/save/save.ts';
 import type * as lost from '../../../core/data/compare/compare-snapshot.ts';
 import type * as agentSession from '../../../plugin/connect/agent/agent-session.ts';
@@ -228,6 +230,16 @@ standIn<typeof resolveLocalSnapshot>('../../../plugin/snapshot-source/local-snap
   resolveLocalSnapshot: laptop.resolveLocalSnapshot,
 });
 standIn<typeof save>('../../../plugin/backups/save/save.ts', { saveSnapshot: laptop.saveSnapshot });
+// The simulated laptop has no home and no key, so a kept snapshot is an ordinary file.
+standIn<typeof keepFile>('../../../plugin/backups/kept/keep-file.ts', {
+  planKeptFile: (_: unknown, path: string) => Promise.resolve({ path }),
+  planKeptSnapshot: (_: unknown, purpose: string) => Promise.resolve({ path: `${purpose}-${Date.now()}.db` }),
+  keepSnapshot: async ({ path }: keepFile.PlannedFile, write: (file: string) => Promise<object>) => ({
+    ...(await write(path)),
+    file: path,
+  }),
+});
+standIn<typeof keptFolder>('../../../plugin/backups/kept/kept-folder.ts', { listKeptFiles: () => Promise.resolve([]) });
 
 await import('./unchecked.ts');
 // An import takes real time, during which the simulated clock would run on.

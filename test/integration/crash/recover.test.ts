@@ -4,7 +4,7 @@
  * stopped when they come back. @slow
  */
 import { afterEach, describe, expect, jest, test } from '@jest/globals';
-import { existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { existsSync, globSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { scaledDelayMs } from '../../../core/base/time/time-scale.ts';
@@ -34,7 +34,7 @@ const recover = (...argv: string[]) => plugin('recover', ...consent, ...argv);
  * restore plan, but changes nothing.
  */
 const savedOnly = async () => expectCode(await plugin('recover', '--method', 'restore', '--dead', 'n2,n3'), 5).stderr;
-const savedFiles = () => readdirSync(work).filter((name) => /^local-recover-.*\.db$/.test(name));
+const savedFiles = () => globSync('c/home/.kube/kubectl-etcd/kept/*/local-recover-*.db', { cwd: work });
 const etcdctl = (name: string, ...argv: string[]) => scene.etcdctl(name, ...argv);
 const keysOn = (name: string) =>
   etcdctl(name, 'get', '', '--prefix', '--keys-only', '--consistency=s').split('\n').filter(Boolean).sort();
@@ -158,7 +158,7 @@ describeEach(versions, ['3.5'])('all nodes went down and one came back, etcd %s'
     await cluster.launchEtcd('n1');
     // A freshly started etcd gets a grace period.
     await sleep(scaledDelayMs(5_000));
-    expect(await savedOnly()).toMatch(/Restore local-recover-.*\.db/);
+    expect(await savedOnly()).toMatch(/Restore \S+local-recover-.*\.db/);
     expectCode(await recover('--dead', 'n2,n3'), 0);
     await expectAlone('n1', before, keys);
   });
@@ -256,7 +256,7 @@ describeEach(versions, ['3.5'])('--method restore with the survivor stopped, etc
     const before = identity('n1');
     await powerOff('n2', 'n3');
     await cluster.killEtcd('n1');
-    expect(await savedOnly()).toMatch(/Restore local-recover-.*\.db .* to n1 of local/);
+    expect(await savedOnly()).toMatch(/Restore \S+local-recover-.*\.db .* to n1 of local/);
     expect(leftBehind()).toEqual([]);
     await sleep(1_100);
     expectCode(await recover('--method', 'restore', '--dead', 'n2,n3'), 0);

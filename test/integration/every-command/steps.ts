@@ -246,6 +246,8 @@ export const onlyLoaded: Readonly<Record<string, string>> = {
   'plugin/commands/install/join-declared.ts': 'needs agents in pods; test/e2e/chart.test.ts covers it',
   'agent/install/node-name.ts': 'needs a temporary agent on a real node; test/e2e/from-nothing.test.ts covers it',
   'agent/install/share-archive.ts': 'needs several bare nodes; test/e2e/uploads.test.ts covers it',
+  'plugin/diagnosis/fix/save-before-fix.ts':
+    'needs a remedy that doctor runs; test/integration/doctor-fix.test.ts covers it',
   'plugin/operation/propose.ts': 'needs a remedy that doctor runs; test/integration/doctor-fix.test.ts covers it',
   'plugin/connect/kubeconfig/connection.ts':
     'needs a Kubernetes CA on the node; test/e2e/from-nothing.test.ts covers it',

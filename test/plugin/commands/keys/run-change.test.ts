@@ -2,7 +2,6 @@
 import { afterEach, expect, jest, test } from '@jest/globals';
 import { keyApi } from '../../../../core/api/routes/keys.ts';
 import type { Reason } from '../../../../core/base/errors/reasons.ts';
-import { saveOldValue } from '../../../../plugin/keys/change/old-value-file.ts';
 import { runPut } from '../../../../plugin/commands/keys/run-change.ts';
 import { LiveKeyReader } from '../../../../plugin/keys/live-keys.ts';
 import { openScreen } from '../../report/screen.ts';
@@ -50,10 +49,4 @@ test.each<[what: string, key: string, flags: object, facts: object]>([
   ['an ordinary key', '/colour', {}, {}],
 ])('writes %s', async (_, key, flags, facts) => {
   await expect(put(key, flags, facts)).rejects.toBe(changed);
-});
-
-test("fails if the old value can't be saved", async () => {
-  await expect(saveOldValue(`${import.meta.filename}/colour.7.value`, Buffer.from('red'))).rejects.toMatchObject({
-    reason: 'old-value-not-kept',
-  });
 });

@@ -44,7 +44,7 @@ test('shows the method, the compared members and the planned steps', async () =>
       [
         'with a restore \\(--method restore\\)',
         '[\\s\\S]*cp1 \\* +5000 +5003 of term 7 +2000 +from its disk',
-        '[\\s\\S]*would save the data of cp1 \\(revision 2000;[^)]*\\) to prod-eu1-recover-\\S+\\.db, then restore it to cp1, cp2, cp3',
+        '[\\s\\S]*would save the data of cp1 \\(revision 2000;[^)]*\\) to \\S+prod-eu1-recover-\\S+\\.db, then restore it to cp1, cp2, cp3',
         '[\\s\\S]*warning: could not read the data on cp3',
       ].join(''),
     ),
