@@ -102,7 +102,7 @@ const fence = defineCommand({
   name: 'fence',
   summary: 'Stop members that were left out, but are back',
   details:
-    'For machines that missed a restore or a recovery, and have no agent, or one that has not heard of its fence. Installs the agent if needed, and hands it the fence. The agent keeps etcd and the control plane stopped there and leaves the data in place. Then saves a snapshot of that data to the current directory, and says what was written there.',
+    'For machines that missed a restore or a recovery, and have no agent, or one that has not heard of its fence. Installs the agent if needed, and hands it the fence. The agent keeps etcd and the control plane stopped there and leaves the data in place. Then saves a snapshot of that data on this machine (see "kept list"), and says what was written there.',
   connect: 'operation',
   flags: { ...consentFlags, ...dryRunFlag, ...outputFlag('json or yaml') },
   examples: {
