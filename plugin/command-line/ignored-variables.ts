@@ -1,13 +1,13 @@
-/** Tells the user about the ETCDCTL_* variables that etcdctl would obey, and we don't. Never shows a password. */
+/** Handles the ETCDCTL_* variables that etcdctl would obey, and we don't. Never shows a password. */
 import type { Message } from '../../core/base/errors/advice.ts';
-import { advise } from '../../core/base/errors/failure.ts';
+import { advise, wrongUsage } from '../../core/base/errors/failure.ts';
 import type { ClusterConnection } from '../connect/agent/connection.ts';
-import type { CommandContext } from '../connect/context.ts';
+import type { ClusterAccessFlags, CommandContext, UnconnectedInput } from '../connect/context.ts';
 import { hasEndpointHint } from '../connect/endpoints/selection.ts';
+import { perCommand } from '../connect/per-command.ts';
 
-/** These apply when we connect to etcd directly. The timeouts are left out, because they don't affect results. */
-const endpointVariables = [
-  'ENDPOINTS',
+/** Without ETCDCTL_ENDPOINTS, these would apply to 127.0.0.1. The timeouts are left out, because they don't affect results. */
+const credentialVariables = [
   'CACERT',
   'CERT',
   'KEY',
@@ -16,24 +16,76 @@ const endpointVariables = [
   'INSECURE_TRANSPORT',
   'INSECURE_SKIP_TLS_VERIFY',
 ];
-const discoveryVariables = ['DISCOVERY_SRV', 'DISCOVERY_SRV_NAME'];
 const outputVariables = ['WRITE_OUT', 'HEX'];
 
-/** @param connection undefined if the command has connected to no cluster. */
-export function warnOfIgnoredVariables(
-  connection: ClusterConnection | undefined,
-  { environment, terminal }: CommandContext,
-): void {
-  const names = [
-    ...(connection === undefined || connection.route === 'endpoints' ? [] : endpointVariables),
-    ...(connection === undefined ? [] : discoveryVariables),
+/** `status --watch` and `doctor --fix` connect many times. */
+const stateOf = perCommand((): { namesCluster?: Promise<boolean | undefined> } => ({}));
+
+/**
+ * Makes sure that the variables name no other etcd than the one that we have reached. A flag that chooses the cluster
+ * overrides them.
+ * @throws {Failure} `wrong-usage`, exit code 2.
+ */
+export async function checkVariables(
+  connection: ClusterConnection,
+  {
+    flags,
+    context,
+    machines = [],
+    needsNode,
+  }: UnconnectedInput<ClusterAccessFlags> & {
+    readonly machines?: readonly string[];
+    readonly needsNode?: string | undefined;
+  },
+): Promise<void> {
+  const { environment, terminal } = context;
+  const { access, kubeconfig, cluster, server, etcd, endpoints } = flags;
+  const isChosenByFlag = [access, kubeconfig, flags.context, cluster, server, etcd, endpoints, ...machines].some(
+    Boolean,
+  );
+  const urls = connection.endpoints?.map(({ url }) => url).join();
+  const inUse = `the cluster ${connection.cluster.name}${urls ? ` at ${urls}` : ''}`;
+  const conflict = (what: string, alternative: Message) =>
+    wrongUsage(what, advise`to use ${inUse}: $ unset ETCDCTL_ENDPOINTS ETCDCTL_DISCOVERY_SRV\n${alternative}`);
+  if (!isChosenByFlag && environment['ETCDCTL_DISCOVERY_SRV']) {
+    throw conflict(
+      'ETCDCTL_DISCOVERY_SRV is not supported, and may name another etcd',
+      "or give etcd's URLs in --endpoints",
+    );
+  }
+  let isObeyed: boolean | undefined = connection.route === 'endpoints';
+  if (!isObeyed && !isChosenByFlag && environment['ETCDCTL_ENDPOINTS']) {
+    isObeyed = await (stateOf(context).namesCluster ??= import('./named-etcd.ts').then(({ isNamedByVariable }) =>
+      isNamedByVariable(connection, context),
+    ));
+    if (isObeyed === false) {
+      const advice = needsNode === undefined ? adviceToUseVariables(context) : undefined;
+      throw conflict(
+        `ETCDCTL_ENDPOINTS names no member of ${inUse}`,
+        advice ?? 'or choose the cluster with --context or --access',
+      );
+    }
+  }
+  const ignored = [
+    ...(isObeyed === true ? [] : ['ENDPOINTS', ...credentialVariables]),
+    'DISCOVERY_SRV',
     ...outputVariables,
-  ].filter((name) => environment[`ETCDCTL_${name}`]);
-  if (names.length === 0) return;
-  const variables = names.map((name) => `ETCDCTL_${name}`).join(', ');
-  const urls = connection?.endpoints?.map(({ url }) => url).join();
-  const cluster = connection && `; using the cluster ${connection.cluster.name}${urls ? ` at ${urls}` : ''}`;
-  terminal.noteOnce(`warning: ignoring ${variables}${cluster ?? ''}`);
+  ];
+  const variables = namesOfSet(ignored, environment);
+  if (variables !== '') terminal.noteOnce(`Ignoring ${variables}; using ${inUse}`);
+}
+
+/** For a command that has etcdctl's -w, and connects to no cluster. */
+export function noteOutputVariables({ environment, terminal }: CommandContext): void {
+  const variables = namesOfSet(outputVariables, environment);
+  if (variables !== '') terminal.noteOnce(`Ignoring ${variables}`);
+}
+
+function namesOfSet(names: readonly string[], environment: NodeJS.ProcessEnv): string {
+  return names
+    .map((name) => `ETCDCTL_${name}`)
+    .filter((name) => environment[name])
+    .join(', ');
 }
 
 /** How to run the command with the variables, after another route has failed. Undefined if they describe no etcd. */

@@ -11,7 +11,7 @@ import { hasEndpointFlag, hasEndpointHint, needsNodeFailure } from '../connect/e
 import { perCommand } from '../connect/per-command.ts';
 import { connectToCluster, withSelectedEtcd } from '../connect/connect.ts';
 import type { PodUse } from '../deliver/pods/before-install.ts';
-import { adviceToUseVariables, warnOfIgnoredVariables } from './ignored-variables.ts';
+import { adviceToUseVariables, checkVariables, noteOutputVariables } from './ignored-variables.ts';
 
 /**
  * How a command reaches installed agents. Default: through the API server, or directly if it is down.
@@ -191,11 +191,11 @@ export async function withCluster(
   const open = async () => {
     const connection = await catchFailure(openCluster(options));
     if (connection instanceof Failure) throw (openFailure = connection);
-    warnOfIgnoredVariables(connection, context);
+    await checkVariables(connection, options);
     return (lastConnection = connection);
   };
   const outcome = await catchFailure(runCommand(open));
-  if (lastConnection === undefined && options.hasWriteOut === true) warnOfIgnoredVariables(undefined, context);
+  if (lastConnection === undefined && options.hasWriteOut === true) noteOutputVariables(context);
   if (outcome === exitCode.done) return outcome;
   if (outcome instanceof Failure && isUnexplainedMismatch(outcome) && lastConnection !== undefined) {
     throw await (await import('./offer-upgrade.ts')).offerUpgradeAfter(outcome, lastConnection, options);
