@@ -1,6 +1,9 @@
 /** Verifies a snapshot, and writes one member's data directory from it on this machine. */
 import { snapshotEtcdVersion } from '../../../core/backups/newer-etcd.ts';
 import { missingChecksumText } from '../../../core/data/database/checksum.ts';
+import { openDatabase } from '../../../core/data/database/open-database.ts';
+import { kubeSystemKey } from '../../../core/data/keyspace/cluster-uid.ts';
+import { readKey } from '../../../core/data/keyspace/keyspace.ts';
 import type { SnapshotSummary } from '../../../core/data/database/summary.ts';
 import { advise, nothingTouched, refusalFailure } from '../../../core/base/errors/failure.ts';
 import { getFreeDiskSpace, requireFreeSpace } from '../../../core/base/files/free-space.ts';
@@ -97,6 +100,16 @@ export async function checkForDataDir(
     what: `${title} is from etcd ${minorOf(etcdVersion)}, whose data directory this version cannot write`,
     next: advise`${nothingTouched}; upgrade kubectl etcd, or use the etcdutl of that etcd`,
   });
+}
+
+/**
+ * Kubernetes' clients miss every change up to the last revision that they saw, so its data gets a higher one. The bump
+ * depends only on the snapshot, because each member is restored separately and all must agree.
+ */
+export async function defaultRevisionBump({ file }: RestorableFile, signal: AbortSignal): Promise<number> {
+  await using source = await openFile(file);
+  const kubeSystem = await readKey({ database: await openDatabase(source), keys: [kubeSystemKey], signal });
+  return kubeSystem === undefined ? 0 : 1_000_000_000;
 }
 
 /** Writes everything or nothing. */

@@ -11,7 +11,8 @@ export const dataDirFlags = {
   },
   '--initial-cluster-token <token>': { text: 'The same for all members of the new cluster', default: 'etcd-cluster' },
   '--initial-advertise-peer-urls <urls>': { text: 'Peer URLs of this member', default: 'http://localhost:2380' },
-  '--bump-revision <count>': 'Add this much to the revision; needs --mark-compacted',
+  '--bump-revision <count>':
+    'Add this much to the revision, with --mark-compacted; default: a billion for Kubernetes, otherwise 0',
   '--mark-compacted': 'Compact at the new revision, so that clients that watch start again',
   '--skip-hash-check': "Accept a missing or wrong checksum, as for a member's own database file",
   '--initial-memory-map-size <bytes>': { text: 'Ignored: the database is not mapped into memory', hidden: true },

@@ -10,7 +10,7 @@ import type { DataDirFlags } from './flags.ts';
 export async function readDataDirFlags(
   flags: DataDirFlags,
   { snapshotRef, hasName }: { readonly snapshotRef: string; readonly hasName: boolean },
-): Promise<DataDirRequest> {
+): Promise<Omit<DataDirRequest, 'bumpRevision'> & { readonly bumpRevision: number | undefined }> {
   const { name, initialCluster, initialClusterToken: token, walDir = '' } = flags;
   // Without either flag, the user may well mean the cluster, and would take a success for a restored cluster.
   const dataDir = flags.dataDir ?? (hasName ? `${name}.etcd` : '');
@@ -38,14 +38,17 @@ export async function readDataDirFlags(
   };
 }
 
-function readBump({ bumpRevision = '0', markCompacted = false }: DataDirFlags): number {
+/** @returns undefined if the user has made no choice. */
+function readBump({ bumpRevision: givenBump, markCompacted = false }: DataDirFlags): number | undefined {
+  if (givenBump === undefined && !markCompacted) return undefined;
+  const bumpRevision = givenBump ?? '0';
   if (!/^\d{1,15}$/.test(bumpRevision)) {
     throw wrongUsage(`--bump-revision cannot be "${bumpRevision}"`, 'give a whole number, such as 1000000000');
   }
   if (Number(bumpRevision) > 0 === markCompacted) return Number(bumpRevision);
   throw wrongUsage(
     '--bump-revision and --mark-compacted only work together',
-    'for Kubernetes, use: --bump-revision 1000000000 --mark-compacted',
+    'give both, as in: --bump-revision 1000000000 --mark-compacted',
   );
 }
 

@@ -7,6 +7,8 @@ export const restoreToDirectory = defineCommand({
   summary: 'Write a data directory from a snapshot, as etcdutl does',
   details: `Writes the data of one member of a new cluster on this machine. Changes no cluster, and needs no root. Also takes encrypted backups and increments.
 
+A snapshot of Kubernetes gets a higher revision, the same on every member, so that controllers and kubelets reload. --bump-revision 0 keeps the revision.
+
 To restore a running cluster instead, use "kubectl etcd restore".`,
   arguments: snapshotArgument,
   flags: dataDirFlags,

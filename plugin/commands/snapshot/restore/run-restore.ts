@@ -1,7 +1,7 @@
 import { asFailure, exitCode, Failure, type ExitCode } from '../../../../core/base/errors/failure.ts';
 import { once } from '../../../../core/base/async/once.ts';
 import type { CommandInput } from '../../../connect/context.ts';
-import { checkForDataDir, writeDirectories } from '../../../repairs/restore/to-directory.ts';
+import { checkForDataDir, defaultRevisionBump, writeDirectories } from '../../../repairs/restore/to-directory.ts';
 import { Progress } from '../../../report/progress.ts';
 import { resolveLocalSnapshot } from '../../../snapshot-source/local-snapshot.ts';
 import { parseSnapshotLocation } from '../../../stores/location.ts';
@@ -21,7 +21,7 @@ export async function runRestoreToDirectory(options: Options): Promise<ExitCode>
   const { snapshotRef, flags, context, isStandIn = false } = options;
   const { terminal, signal } = context;
   const request = await readDataDirFlags(flags, options);
-  const { dataDir, walDir, name, bumpRevision } = request;
+  const { dataDir, walDir, name } = request;
   const explain = (error: unknown): never => {
     signal.throwIfAborted();
     throw asFailure(error, {
@@ -44,13 +44,19 @@ export async function runRestoreToDirectory(options: Options): Promise<ExitCode>
     : await resolveLocalSnapshot(snapshotRef, { flags, storeContext, progress, isForRestore: true });
   const snapshot = resolved ?? { file: snapshotRef, title: snapshotRef };
   const checked = await checkForDataDir(snapshot, { ...flags, isStandIn, progress, signal });
-  const ids = await writeDirectories(request, checked, { progress, signal }).catch(explain);
+  const bumpRevision = request.bumpRevision ?? (isStandIn ? 0 : await defaultRevisionBump(checked, signal));
+  const ids = await writeDirectories({ ...request, bumpRevision }, checked, { progress, signal }).catch(explain);
   progress.end();
 
   const { revision, alarms } = checked.summary;
   terminal[isStandIn ? 'note' : 'print'](
     `Restored ${snapshot.title} to ${dataDir}: revision ${revision + bumpRevision}, member ${name} (${ids.memberId}), cluster ${ids.clusterId}\n`,
   );
+  if (request.bumpRevision === undefined && bumpRevision > 0) {
+    terminal.note(
+      `The revision was raised, so that Kubernetes' clients reload. If etcdutl restores any other member, give it: --bump-revision ${bumpRevision} --mark-compacted`,
+    );
+  }
   for (const alarm of new Set(alarms.map((raised) => raised.alarm))) {
     terminal.note(`warning: the snapshot has a ${alarm} alarm, which etcd will raise again`);
   }

@@ -13,9 +13,10 @@ const read = (flags: Partial<DataDirFlags>, hasName = true) =>
   readDataDirFlags({ ...defaults, ...flags }, { snapshotRef: 'backup.db', hasName });
 
 test.each<[Partial<DataDirFlags>, object]>([
-  [{}, { dataDir: 'a.etcd', walDir: undefined, bumpRevision: 0, peerUrls: [urlA] }],
+  [{}, { dataDir: 'a.etcd', walDir: undefined, bumpRevision: undefined, peerUrls: [urlA] }],
   [{ name: 'b', initialAdvertisePeerUrls: urlB }, { peerUrls: [urlB] }],
   [{ dataDir: 'data', walDir: './data/member/wal/' }, { walDir: undefined }],
+  [{ bumpRevision: '0' }, { bumpRevision: 0 }],
   [{ bumpRevision: '1000', markCompacted: true }, { bumpRevision: 1000 }],
   [
     { initialCluster: 'a=http://127.0.0.1:2380', initialAdvertisePeerUrls: 'http://localhost:2380' },
