@@ -12,8 +12,10 @@ import { getNodeByName, openSession, type ClusterConnection } from '../connect/a
 import type { ClusterAccessFlags, CommandInput } from '../connect/context.ts';
 import type { Progress } from '../report/progress.ts';
 import type { SnapshotSourceFlags } from '../snapshot-source/open-options.ts';
-import { parseSnapshotLocation } from '../stores/location.ts';
-import { findStore, type ResolvedStore, type StoreContext } from '../stores/store-connections.ts';
+import { findStoredSnapshot, tryGetClusterHistory } from '../stores/catalog/stored-snapshot.ts';
+import { createSignatureChecker } from '../stores/catalog/trust.ts';
+import { parseLatestSelector, parseSnapshotLocation } from '../stores/location.ts';
+import { connectToStore, findStore, type ResolvedStore, type StoreContext } from '../stores/store-connections.ts';
 import { checkSnapshot } from '../transfer/checked-snapshot.ts';
 import type { NodeCall } from '../transfer/download-to-node.ts';
 import { streamSnapshotUploadBody } from '../transfer/send-snapshot.ts';
@@ -60,6 +62,16 @@ type NodeReport = DrillReport & { readonly node: string };
 
 interface DrillCall extends Omit<NodeCall, 'signal'> {
   readonly withApiServer: boolean;
+}
+
+/** Resolves `latest` on this machine, so that a drill tests what a restore would choose, with the same doubts. */
+async function resolveName(store: ResolvedStore, name: string, storeContext: StoreContext): Promise<string> {
+  if (parseLatestSelector(name) === undefined) return name;
+  const { terminal, signal } = storeContext.context;
+  await using stores = await connectToStore(store, storeContext);
+  const trust = await createSignatureChecker(storeContext);
+  const cluster = () => tryGetClusterHistory(storeContext);
+  return (await findStoredSnapshot(stores, name, { cluster, trust, terminal, signal })).name;
 }
 
 async function drillFromStore(
@@ -152,13 +164,17 @@ export async function drillSnapshot(
     isThirdPartyFormat(location.name) ||
     !canNodeReadStore(store, flags)
     ? await drillFromThisMachine()
-    : await drillFromStore(store, location.name, { connection, node, progress, withApiServer, signal }).catch(
-        async (error: unknown) => {
-          // The backup is encrypted, and nodes never get the private key. Retry from this machine, with a saved key
-          // or one that the user enters.
-          if (!(error instanceof Failure) || error.reason !== 'seal-identity-needed') throw error;
-          if (terminal.canAsk || (await listSavedAgeKeyFiles()).length > 0) return await drillFromThisMachine();
-          throw identityNeededFailure(error);
-        },
-      );
+    : await drillFromStore(store, await resolveName(store, location.name, storeContext), {
+        connection,
+        node,
+        progress,
+        withApiServer,
+        signal,
+      }).catch(async (error: unknown) => {
+        // The backup is encrypted, and nodes never get the private key. Retry from this machine, with a saved key
+        // or one that the user enters.
+        if (!(error instanceof Failure) || error.reason !== 'seal-identity-needed') throw error;
+        if (terminal.canAsk || (await listSavedAgeKeyFiles()).length > 0) return await drillFromThisMachine();
+        throw identityNeededFailure(error);
+      });
 }

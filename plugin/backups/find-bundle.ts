@@ -10,10 +10,11 @@ import { SizeAndSha256Hasher } from '../../core/backups/seal/seal.ts';
 import type { DecryptionKeys } from '../../core/backups/seal/unseal.ts';
 import { readManifest, type SnapshotManifest } from '../../core/data/snapshot/manifest.ts';
 import { bundleSuffix, recoveryBundleFileName } from '../../core/data/snapshot/store-names.ts';
+import { hasLostManifest } from '../snapshot-source/choose/from-path.ts';
 import type { StoredSnapshot } from '../stores/catalog/catalog.ts';
 import { latestSnapshotOf } from '../stores/catalog/latest.ts';
 import { tryGetClusterHistory, readCatalog } from '../stores/catalog/stored-snapshot.ts';
-import { enforceSignatureVerdict, createSignatureChecker } from '../stores/catalog/trust.ts';
+import { enforceMissingManifest, enforceSignatureVerdict, createSignatureChecker } from '../stores/catalog/trust.ts';
 import { parseSnapshotLocation, type SnapshotLocation } from '../stores/location.ts';
 import { findStore, connectToStore, type StoreConnections, type StoreContext } from '../stores/store-connections.ts';
 import { splitEntry } from '../../core/backups/unpack/entry-name.ts';
@@ -39,6 +40,7 @@ export async function readBundleOfSnapshot(
     readonly store: string | undefined;
     readonly storeContext: StoreContext;
     readonly identities: DecryptionKeys;
+    readonly allowUnsigned?: boolean | undefined;
   },
 ): Promise<Map<string, Buffer>> {
   try {
@@ -76,7 +78,15 @@ export function bundleRefFor(snapshotRef: string, store: string | undefined, has
  */
 export async function streamRecoveryBundle(
   snapshotRef: string,
-  { store, storeContext }: { readonly store: string | undefined; readonly storeContext: StoreContext },
+  {
+    store,
+    storeContext,
+    allowUnsigned = false,
+  }: {
+    readonly store: string | undefined;
+    readonly storeContext: StoreContext;
+    readonly allowUnsigned?: boolean | undefined;
+  },
 ): Promise<AsyncIterable<Buffer>> {
   const { terminal, signal } = storeContext.context;
   const location = parseSnapshotLocation(snapshotRef, store);
@@ -98,6 +108,9 @@ export async function streamRecoveryBundle(
   if (manifest !== undefined) return await verifyBundle(read, manifest, storeContext);
   // Report a missing file before warning about its origin.
   await access(location.file);
+  if (!allowUnsigned && (await hasLostManifest(location.file))) {
+    enforceMissingManifest(location.file, await createSignatureChecker(storeContext), ['unsigned']);
+  }
   terminal.note(`warning: ${location.file} has no snapshot manifest beside it, so its origin is unknown`);
   return read();
 }
@@ -114,7 +127,7 @@ async function findSnapshotWithBundle(
   );
   if (name === 'latest' && entriesWithBundle.length > 0) {
     return latestSnapshotOf(
-      { entries: entries.filter(({ entry }) => entry.kind === 'snapshot'), failuresByNode },
+      { entries: entries.filter(({ entry }) => entry.kind !== 'foreign'), failuresByNode },
       {
         filter: ({ bundle }) => bundle !== undefined,
         cluster: await tryGetClusterHistory(storeContext),

@@ -36,12 +36,12 @@ export class LiveKeyReader implements KeyReader, Disposable {
   /**
    * Opens a session to an etcd member.
    * @param options.revision read the state right after this revision; default: the newest.
-   * @param options.needsQuorum fail instead of warning if the member may lack acknowledged writes.
+   * @param options.needsQuorum fail instead of reporting a doubt if the member may lack acknowledged writes.
    * @param options.first the first query, sent right away to save a round trip.
    * @throws {Failure} the same failures as `openMemberSession`.
    */
   static async open(
-    options: CommandInput<{ readonly from?: string }> & {
+    options: CommandInput<{ readonly from?: string; readonly consistency?: string }> & {
       readonly revision: number | undefined;
       readonly first?: KeysQuery | undefined;
       readonly needsQuorum?: boolean;
@@ -152,7 +152,8 @@ export class LiveKeyReader implements KeyReader, Disposable {
       yield keys;
     }
     progress.end();
-    warnIfReadMayBeStale(source, terminal);
+    // With `--consistency s`, the user has asked for this member's own data.
+    if (this.#options.flags.consistency !== 's') warnIfReadMayBeStale(source, terminal);
   }
 }
 
@@ -210,15 +211,15 @@ async function* withProgress(
   }
 }
 
-/** Warns if the member may be missing acknowledged writes. */
+/** Reports a doubt if the member may be missing acknowledged writes. */
 export function warnIfReadMayBeStale(
   { node, revision, unconfirmed: unconfirmedReason }: KeyListingSource,
   terminal: Terminal,
 ): void {
   if (unconfirmedReason === undefined) return;
-  terminal.note(
+  terminal.doubt(
     [
-      `warning: ${node} could not confirm that it has every acknowledged write`,
+      `${node} could not confirm that it has every acknowledged write`,
       `  why   ${unconfirmedReason}`,
       `  this is the data that the member had applied, up to revision ${revision}`,
     ].join('\n'),

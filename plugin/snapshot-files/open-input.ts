@@ -11,11 +11,10 @@ import { copyLiveDatabase, isLocked, wasWrittenRecently } from './live-database.
 import { checkManifestBeside } from './own-manifest.ts';
 import { PrivateTempDirectory } from './private-folder.ts';
 import { replayWalIfNeeded } from './salvaged.ts';
-import { type PlainSnapshot, unpackSnapshotStream, type UnpackOptions } from './unpack.ts';
+import { type Caveats, type PlainSnapshot, unpackSnapshotStream, type UnpackOptions } from './unpack.ts';
 
-export interface InputOptions extends UnpackOptions {
+export interface InputOptions extends UnpackOptions, Caveats {
   readonly signal: AbortSignal;
-  readonly warn: (text: string) => void;
 }
 
 /** @throws {Failure} `snapshot-changed` for the data of a busy etcd; the errors of `unpackSnapshotStream`. */
@@ -39,7 +38,7 @@ export async function openSnapshotInput(input: SnapshotInput, options: InputOpti
   }
   const realPath = await realpath(file);
   if (basename(realPath) !== 'db' || basename(dirname(realPath)) !== 'snap') {
-    return { ...openInPlace(file), ...(await checkManifestBeside(file, options)) };
+    return { ...openInPlace(file), ...(await checkManifestBeside(file, { ...options, warn: options.remark })) };
   }
   return await openMemberDatabase(file, join(realPath, '../../wal'), options);
 }
@@ -60,12 +59,9 @@ async function openMemberDatabase(file: string, logFolder: string, options: Inpu
       throw error instanceof Failure ? error : inputUnreadableFailure(file, error);
     });
   }
-  if (isRunning) terminal.note(`warning: etcd is still running on ${file}: reading a copy of its last commit`);
+  if (isRunning) terminal.note(`etcd is still running on ${file}: reading a copy of its last commit`);
   const memberFiles = { title: file, database: databasePath, logFolder, snap: dirname(file) };
-  databasePath = await replayWalIfNeeded(memberFiles, cleanup, {
-    ...options,
-    skipWalReplay: isRunning || options.skipWalReplay,
-  });
+  databasePath = await replayWalIfNeeded(memberFiles, cleanup, { ...options, isRunning });
   const resources = cleanup.move();
   return {
     file: databasePath,

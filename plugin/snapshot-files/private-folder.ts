@@ -1,8 +1,8 @@
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
-import { join } from 'node:path';
+import { dirname, join } from 'node:path';
 import { Failure, messageOf, refusalFailure, systemErrorCode } from '../../core/base/errors/failure.ts';
-import { requireFreeSpace, getFreeDiskSpace } from '../../core/base/files/free-space.ts';
+import { requireFreeSpace, getFreeDiskSpace, type FreeSpace } from '../../core/base/files/free-space.ts';
 import { tempFolderPrefix } from './leftover-folders.ts';
 
 /**
@@ -11,9 +11,11 @@ import { tempFolderPrefix } from './leftover-folders.ts';
  */
 export class PrivateTempDirectory implements AsyncDisposable {
   readonly path: string;
+  readonly #freeSpace: FreeSpace;
 
-  private constructor(path: string) {
+  private constructor(path: string, freeSpace: FreeSpace) {
     this.path = path;
+    this.#freeSpace = freeSpace;
   }
 
   /**
@@ -22,13 +24,17 @@ export class PrivateTempDirectory implements AsyncDisposable {
    */
   static async create(neededBytes: number, directory = tmpdir()): Promise<PrivateTempDirectory> {
     try {
-      requireFreeSpace(await getFreeDiskSpace(directory), { bytes: neededBytes }, (why) =>
-        diskFullFailure(directory, why),
-      );
-      return new PrivateTempDirectory(await mkdtemp(join(directory, await tempFolderPrefix())));
+      const freeSpace = await getFreeDiskSpace(directory);
+      requireFreeSpace(freeSpace, { bytes: neededBytes }, (why) => diskFullFailure(directory, why));
+      return new PrivateTempDirectory(await mkdtemp(join(directory, await tempFolderPrefix())), freeSpace);
     } catch (error) {
       throw error instanceof Failure ? error : tempDirectoryFailure(directory, error);
     }
+  }
+
+  /** @param bytes the size of all files in the folder. @throws {Failure} `disk-full`, exit code 5. */
+  requireRoom(bytes: number): void {
+    requireFreeSpace(this.#freeSpace, { bytes }, (why) => diskFullFailure(dirname(this.path), why));
   }
 
   file(name: string): string {

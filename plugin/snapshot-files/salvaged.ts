@@ -9,7 +9,7 @@ import type { Progress } from '../report/progress.ts';
 import type { Dialog } from '../report/terminal.ts';
 import { createPartFile } from './create-part-file.ts';
 import { PrivateTempDirectory } from './private-folder.ts';
-import { countUnappliedEntries, ignoredWalWarning } from './ignored-log.ts';
+import { countUnappliedEntries, describeIgnoredWal } from './ignored-log.ts';
 
 interface ProgressOptions {
   readonly progress: Progress;
@@ -54,20 +54,26 @@ export async function writeTemporarySnapshot(
 
 /**
  * Replays a stopped member's log if its database is behind or damaged, provided that the result is exact. Otherwise
- * warns about what is left out.
+ * reports what is left out.
  * @returns the file to read.
  */
 export async function replayWalIfNeeded(
   memberFiles: { readonly title: string; readonly database: string; readonly snap: string; readonly logFolder: string },
   resources: AsyncDisposableStack,
-  options: ProgressOptions & { readonly terminal: Dialog; readonly skipWalReplay?: boolean | undefined },
+  options: ProgressOptions & {
+    readonly terminal: Dialog;
+    readonly skipWalReplay?: boolean | undefined;
+    readonly isRunning?: boolean;
+  },
 ): Promise<string> {
   const { title, database, snap, logFolder } = memberFiles;
-  const { terminal, progress, signal } = options;
-  const replayResult = options.skipWalReplay === true ? undefined : await catchFailure(replay());
+  const { terminal, progress, signal, skipWalReplay = false, isRunning = false } = options;
+  const replayResult = skipWalReplay || isRunning ? undefined : await catchFailure(replay());
   if (typeof replayResult === 'string') return replayResult;
   if (replayResult instanceof Failure && replayResult.reason === 'disk-full') throw replayResult;
-  terminal.note(await ignoredWalWarning(memberFiles));
+  const { text, lacksWrites } = await describeIgnoredWal(memberFiles);
+  // A caller that skips the log has asked about the database alone.
+  terminal[lacksWrites && !skipWalReplay ? 'doubt' : 'note'](text);
   return database;
 
   async function replay(): Promise<string | undefined> {

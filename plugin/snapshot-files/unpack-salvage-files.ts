@@ -3,6 +3,7 @@ import { openSalvageFiles } from '../../core/data/salvage/open-salvage-files.ts'
 import type { SalvageFiles } from '../../core/data/salvage/salvage.ts';
 import type { DecryptionKeys } from '../../core/backups/seal/unseal.ts';
 import { isMemberDatabasePath, extractThirdPartySnapshot } from '../../core/backups/unpack/read-foreign.ts';
+import { chainReadFailure } from '../../core/backups/unpack/unreadable-link.ts';
 import type { Progress } from '../report/progress.ts';
 import { createPartFile } from './create-part-file.ts';
 import { PrivateTempDirectory } from './private-folder.ts';
@@ -27,16 +28,22 @@ export async function unpackSalvageFiles(
 ): Promise<SalvageFiles> {
   const { resources, identities, progress } = options;
   const folder = resources.use(await PrivateTempDirectory.create(0));
-  const walCollector = new WalSegmentCollector(folder.path);
+  const walCollector = new WalSegmentCollector(folder);
   const extraction = extractThirdPartySnapshot(bytes, {
     identities,
     entry,
+    acceptsAnyContent: true,
+    requireRoom: (neededBytes) => folder.requireRoom(neededBytes + walCollector.sizeBytes),
     onLogFile: (segment) => walCollector.collect(segment),
   });
   await using partFile = await createPartFile(folder.file('db'), { expectedBytes: 0, replace: false });
-  for await (const chunk of extraction.bytes) {
-    await partFile.write(chunk);
-    progress.bytes(partFile.writtenBytes);
+  try {
+    for await (const chunk of extraction.bytes) {
+      await partFile.write(chunk);
+      progress.bytes(partFile.writtenBytes);
+    }
+  } catch (error) {
+    throw chainReadFailure(title, error);
   }
   await partFile.commit({ replace: false });
   return walCollector.hasSegments || isMemberDatabasePath(extraction.location().entry)

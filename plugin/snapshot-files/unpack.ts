@@ -5,6 +5,7 @@ import { writeManifest, type SnapshotManifest } from '../../core/data/snapshot/m
 import { backupName } from '../../core/backups/survey/describe.ts';
 import { describeDeltasAfter, isCompanionFile, isNamedLikeSnapshot } from '../../core/backups/survey/names.ts';
 import { isMemberDatabasePath, extractThirdPartySnapshot } from '../../core/backups/unpack/read-foreign.ts';
+import { chainReadFailure } from '../../core/backups/unpack/unreadable-link.ts';
 import type { Progress } from '../report/progress.ts';
 import type { Dialog } from '../report/terminal.ts';
 import { createPartFile } from './create-part-file.ts';
@@ -20,23 +21,31 @@ export interface UnpackOptions {
   readonly skipWalReplay?: boolean | undefined;
 }
 
+/** Collects what there is to say about how a snapshot was found. */
+export interface Caveats {
+  /** For something that can't make the snapshot the wrong one. */
+  readonly remark: (text: string) => void;
+  /** For a reason why the snapshot that we chose may not be the newest. Naming a snapshot must settle it. */
+  readonly doubtChoice: (text: string) => void;
+}
+
 /**
  * Decrypts, decompresses and unpacks a stream into a private folder, and checks it against its manifest.
  * @throws {Failure} `disk-full`, `snapshot-altered`; the errors of `extractThirdPartySnapshot`.
  */
 export async function unpackSnapshotStream(
-  options: UnpackOptions & {
-    readonly bytes: AsyncIterable<Buffer>;
-    readonly name: string;
-    readonly title: string;
-    /** Selects one database in an archive. */
-    readonly entry?: string | undefined;
-    readonly warn?: (text: string) => void;
-    readonly manifest: SnapshotManifest | undefined;
-    readonly signal?: AbortSignal;
-  },
+  options: UnpackOptions &
+    Partial<Caveats> & {
+      readonly bytes: AsyncIterable<Buffer>;
+      readonly name: string;
+      readonly title: string;
+      /** Selects one database in an archive. */
+      readonly entry?: string | undefined;
+      readonly manifest: SnapshotManifest | undefined;
+      readonly signal?: AbortSignal;
+    },
 ): Promise<PlainSnapshot> {
-  const { bytes, name, entry, manifest, identities, progress, terminal, warn } = options;
+  const { bytes, name, entry, manifest, identities, progress, terminal, remark, doubtChoice } = options;
   const title = entry === undefined ? options.title : backupName({ path: options.title, entry });
   const storedFile = manifest?.stored;
   if (storedFile !== undefined && storedFile.name !== name) {
@@ -48,18 +57,29 @@ export async function unpackSnapshotStream(
   const file = folder.file('snapshot.db');
   await using partFile = await createPartFile(file, { expectedBytes, replace: false });
   const hasher = new SnapshotHasher();
-  const walCollector = new WalSegmentCollector(folder.path);
+  const walCollector = new WalSegmentCollector(folder);
   const otherFiles: string[] = [];
   const extraction = extractThirdPartySnapshot(bytes, {
     identities,
     entry,
+    // The comparison with a manifest tells damage from a file that was never a snapshot.
+    acceptsAnyContent: manifest !== undefined,
+    requireRoom:
+      manifest === undefined ? (neededBytes) => folder.requireRoom(neededBytes + walCollector.sizeBytes) : undefined,
     onLogFile: (segment) => walCollector.collect(segment),
     onOtherFile: (otherFile) => otherFiles.push(otherFile),
   });
-  for await (const chunk of extraction.bytes) {
-    await partFile.write(chunk);
-    hasher.update(chunk);
-    progress.bytes(hasher.sizeBytes, manifest?.sizeBytes);
+  try {
+    for await (const chunk of extraction.bytes) {
+      if (hasher.sizeBytes + chunk.length > (manifest?.sizeBytes ?? Infinity)) {
+        throw snapshotModifiedFailure(name, 'its unpacked content is longer than its manifest says');
+      }
+      await partFile.write(chunk);
+      hasher.update(chunk);
+      progress.bytes(hasher.sizeBytes, manifest?.sizeBytes);
+    }
+  } catch (error) {
+    throw chainReadFailure(options.title, error);
   }
   const plainHashes = hasher.finish();
   if (storedFile !== undefined && extraction.stored().sha256 !== storedFile.sha256) {
@@ -70,14 +90,10 @@ export async function unpackSnapshotStream(
   }
   await partFile.commit({ replace: false });
   if (manifest !== undefined) await writeManifest(file, manifest);
-  const deltaWarning = describeDeltasAfter(extraction.location().entry ?? '', otherFiles);
-  if (deltaWarning !== undefined) warn?.(`${title}: ${deltaWarning}`);
-  const unreadFiles = otherFiles.filter((otherFile) => isNamedLikeSnapshot(otherFile) && !isCompanionFile(otherFile));
-  if (unreadFiles.length > 0) {
-    warn?.(`${title} also has files that can't be read as snapshots, such as ${unreadFiles.at(-1)}`);
-  }
+  const omissions = describeOmissions(title, extraction.location().entry, otherFiles);
+  for (const text of omissions) (entry === undefined ? doubtChoice : remark)?.(text);
   const { signal = new AbortController().signal, skipWalReplay } = options;
-  const memberFiles = { title, database: file, snap: walCollector.folder, logFolder: walCollector.folder };
+  const memberFiles = { title, database: file, snap: folder.path, logFolder: folder.path };
   const isMemberData = walCollector.hasSegments || isMemberDatabasePath(extraction.location().entry);
   const databaseFile = isMemberData
     ? await replayWalIfNeeded(memberFiles, cleanup, { progress, terminal, signal, skipWalReplay })
@@ -86,11 +102,24 @@ export async function unpackSnapshotStream(
   const hashes = isMemberData ? undefined : plainHashes;
   return {
     file: databaseFile,
-    title,
+    // The entry's name is what settles the doubts about an archive.
+    title: omissions.length === 0 ? title : backupName({ path: options.title, entry: extraction.location().entry }),
     hashes,
     timestampFile: file,
     [Symbol.asyncDispose]: () => resources.disposeAsync(),
   };
+}
+
+/** Names the other files of an archive that may have later data than its database `entry`. */
+function describeOmissions(title: string, entry: string | undefined, otherFiles: readonly string[]): string[] {
+  const deltas = describeDeltasAfter(entry ?? '', otherFiles);
+  const unreadFile = otherFiles.findLast((file) => isNamedLikeSnapshot(file) && !isCompanionFile(file));
+  return [
+    ...(deltas === undefined ? [] : [`${title}: ${deltas}`]),
+    ...(unreadFile === undefined
+      ? []
+      : [`${title} also has files that can't be read as snapshots, such as ${unreadFile}`]),
+  ];
 }
 
 /** A snapshot as a plain file on this machine, with its manifest beside it if it has one. A temporary copy is deleted on disposal. */

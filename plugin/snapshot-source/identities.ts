@@ -31,7 +31,7 @@ export async function loadDecryptionKeys(
 }
 
 /**
- * Reads the keys that `install` saved. An unusable file only causes a warning, because it may belong to another
+ * Reads the keys that `install` saved. An unusable file is only mentioned, because it may belong to another
  * cluster.
  */
 async function readSavedKeys(context: PromptContext): Promise<readonly string[]> {
@@ -42,7 +42,7 @@ async function readSavedKeys(context: PromptContext): Promise<readonly string[]>
     } catch (error) {
       context.signal.throwIfAborted();
       if (!(error instanceof Failure)) throw error;
-      context.terminal.note(`warning: skipping a saved key: ${error.message}`);
+      context.terminal.note(`Skipping a saved key: ${error.message}`);
     }
   }
   return keys;

@@ -16,8 +16,14 @@ import { PrivateTempDirectory } from '../snapshot-files/private-folder.ts';
 import { unpackSnapshotStream } from '../snapshot-files/unpack.ts';
 import type { StoredBackupChainFile, StoredSnapshot } from '../stores/catalog/catalog.ts';
 import { withFallbackBackupHint } from '../stores/catalog/fall-back.ts';
-import { tryGetClusterHistory, findStoredSnapshot, readCatalog } from '../stores/catalog/stored-snapshot.ts';
 import {
+  tryGetClusterHistory,
+  findStoredSnapshot,
+  isSignedStore,
+  readCatalog,
+} from '../stores/catalog/stored-snapshot.ts';
+import {
+  enforceMissingManifest,
   enforceSnapshotSignature,
   enforceSignatureVerdict,
   createSignatureChecker,
@@ -41,17 +47,16 @@ import { isOwnEntry, listForeignFiles } from './choose/store-files.ts';
 import { assertNotDisputed, doubtIfDisputed } from './disputed.ts';
 import { loadDecryptionKeys } from './identities.ts';
 import {
-  withWarnings,
+  withCaveats,
   type ConnectedOpenOptions,
   type LocalSnapshot,
-  type SnapshotSourceFlags,
   type SnapshotOpenOptions,
 } from './open-options.ts';
 
 export type { LocalSnapshot, SnapshotSourceFlags } from './open-options.ts';
 
 export interface SnapshotOptions {
-  readonly flags: SnapshotSourceFlags;
+  readonly flags: SnapshotOpenOptions['flags'];
   readonly storeContext: StoreContext;
   readonly progress: Progress;
   readonly rejectedVerdicts?: SignatureVerdictsToReject;
@@ -63,8 +68,8 @@ export interface SnapshotOptions {
   /** Leave a member's database as it is, without replaying its log. */
   readonly skipWalReplay?: boolean;
   /**
-   * Set if the snapshot will replace a cluster's data. If it is unclear which backup `latest` should be, we then refuse
-   * instead of warning.
+   * Set if the snapshot will replace a cluster's data. If it is unclear which backup is the newest, we then refuse
+   * instead of reporting a doubt.
    */
   readonly isForRestore?: boolean;
   /** Set by commands that test a backup. The agents then learn that its key still exists. */
@@ -102,8 +107,8 @@ async function withOpenOptions(
   const { signal, terminal } = options.storeContext.context;
   const identities = options.identities ?? (await loadDecryptionKeys(options.flags.identity, { terminal, signal }));
   const rejectedVerdicts = rejectedVerdictsOf(options);
-  return await withWarnings(terminal, (warn) =>
-    open({ ...options, identities, rejectedVerdicts, terminal, signal, warn }),
+  return await withCaveats({ ...options, terminal }, (caveats) =>
+    open({ ...options, ...caveats, identities, rejectedVerdicts, terminal, signal }),
   );
 }
 
@@ -155,6 +160,7 @@ export async function findTrustedBackup(
     isForRestore: options.isForRestore,
     isAutomatic: options.isAutomatic,
     allowsForeign: flags.allowUnsigned,
+    deadNodes: flags.dead,
   };
   const storedSnapshot = await catchFailure(
     findStoredSnapshot(stores, location.name, { cluster: getCluster, trust, terminal, signal, ...latestOptions }),
@@ -168,7 +174,10 @@ export async function findTrustedBackup(
   }
   const { name, manifest, links = [] } = storedSnapshot;
   if (manifest === undefined) {
-    terminal.note(`warning: ${name} has no manifest: nothing shows its origin or whether it was changed`);
+    if (rejectedVerdicts.length > 0 && (await isSignedStore(stores, signal))) {
+      enforceMissingManifest(name, trust, rejectedVerdicts);
+    }
+    terminal.note(`${name} has no manifest: nothing shows its origin or whether it was changed`);
     return toForeignBackup((openOptions) => openForeignBackup(storedSnapshot, location.entry, openOptions));
   }
   const verdict = enforceSnapshotSignature(name, manifest, {
@@ -258,7 +267,7 @@ export async function toPlainSnapshotFile(
   },
 ): Promise<LocalSnapshot> {
   const identities = await loadDecryptionKeys(options.identity, options);
-  return await withWarnings(options.terminal, (warn) => openPath(file, { ...options, flags: {}, identities, warn }));
+  return await withCaveats(options, (caveats) => openPath(file, { ...options, ...caveats, flags: {}, identities }));
 }
 
 /** Builds a full snapshot from an increment's chain. */
@@ -330,13 +339,15 @@ export async function findLatestForeign(
     });
   }
   return async (openOptions) => {
-    openOptions.warn(
+    openOptions.remark(
       `the files in ${firstStore.url} have no manifests: nothing shows their origin or whether they were changed`,
     );
     if (url.kind === 'file') return await openFolder(url.directory, openOptions, beforeMs);
-    warnings.forEach(openOptions.warn);
+    warnings.forEach(openOptions.doubtChoice);
     for (const [node, { what }] of catalog.failuresByNode) {
-      openOptions.warn(`${node} may have a newer snapshot: ${what}`);
+      openOptions[flags.dead?.includes(node) === true ? 'remark' : 'doubtChoice'](
+        `${node} may have a newer snapshot: ${what}`,
+      );
     }
     return await chooseSnapshot(
       await surveyFiles(files, openOptions),
@@ -370,7 +381,7 @@ async function openForeignBackup(
     name,
     await Array.fromAsync(store.list(openOptions.signal), (entry) => entry.name),
   );
-  if (deltaWarning !== undefined) openOptions.warn(`${name}: ${deltaWarning}`);
+  if (deltaWarning !== undefined) openOptions.remark(`${name}: ${deltaWarning}`);
   const file = streamedFile(name, storedAt, (signal) => store.read(name, signal));
   return await openOrChooseInArchive(
     file,

@@ -1,10 +1,10 @@
 /** The options and the result that all ways of opening a snapshot share. */
 import type { SnapshotVerificationResult } from '../../core/data/snapshot/verify.ts';
-import type { Dialog } from '../report/terminal.ts';
 import type { InputOptions } from '../snapshot-files/open-input.ts';
+import { doubtChoiceOf, type DoubtOptions } from '../stores/catalog/doubts.ts';
 import type { SignatureVerdict, SignatureVerdictsToReject } from '../stores/catalog/trust.ts';
 import type { StoreContext } from '../stores/store-connections.ts';
-import type { PlainSnapshot } from '../snapshot-files/unpack.ts';
+import type { Caveats, PlainSnapshot } from '../snapshot-files/unpack.ts';
 
 export interface LocalSnapshot extends PlainSnapshot {
   /** The verdict on the manifest's signature; undefined if there is no manifest or it wasn't checked. */
@@ -28,7 +28,8 @@ export interface SnapshotSourceFlags {
 }
 
 export interface SnapshotOpenOptions extends InputOptions {
-  readonly flags: SnapshotSourceFlags;
+  /** The backups on the disks of `dead` nodes are gone for good. */
+  readonly flags: SnapshotSourceFlags & { readonly dead?: readonly string[] | undefined };
   readonly storeContext?: StoreContext | undefined;
   /** Absent if signatures are not checked. */
   readonly rejectedVerdicts?: SignatureVerdictsToReject;
@@ -39,21 +40,37 @@ export interface ConnectedOpenOptions extends SnapshotOpenOptions {
   readonly rejectedVerdicts: SignatureVerdictsToReject;
 }
 
-/** Prints each warning once, and adds them all to the snapshot. */
-export async function withWarnings(
-  terminal: Dialog,
-  open: (warn: SnapshotOpenOptions['warn']) => Promise<LocalSnapshot>,
+/**
+ * Opens a snapshot, reports each caveat once, and adds them all to the snapshot.
+ * @throws {Failure} the failures of `open` and `doubtChoiceOf`.
+ */
+export async function withCaveats(
+  options: DoubtOptions,
+  open: (caveats: Caveats) => Promise<LocalSnapshot>,
 ): Promise<LocalSnapshot> {
   const warnings = new Set<string>();
-  const warn = (text: string) => {
-    if (!warnings.has(text)) terminal.note(`warning: ${text}`);
+  const doubts = new Set<string>();
+  const remark = (text: string) => {
+    if (!warnings.has(text)) options.terminal.note(text);
     warnings.add(text);
   };
-  const localSnapshot = await open(warn);
-  if (localSnapshot.title.includes('__POSSIBLY_DIRTY__')) {
-    warn(
-      `OpenShift marked ${localSnapshot.title} as possibly dirty, because the backup was forced during an operator's rollout`,
-    );
+  const doubtChoice = (text: string) => {
+    doubts.add(text);
+    warnings.add(text);
+  };
+  await using cleanup = new AsyncDisposableStack();
+  const localSnapshot = cleanup.use(
+    await open({ remark, doubtChoice }).catch((error: unknown) => {
+      // A folder that wasn't searched may be why nothing was found.
+      for (const text of doubts) options.terminal.doubt(text);
+      throw error;
+    }),
+  );
+  const { title } = localSnapshot;
+  doubtChoiceOf({ name: title }, [...doubts], options);
+  if (title.includes('__POSSIBLY_DIRTY__')) {
+    remark(`OpenShift marked ${title} as possibly dirty, because the backup was forced during an operator's rollout`);
   }
+  cleanup.move();
   return { ...localSnapshot, warnings: [...warnings] };
 }

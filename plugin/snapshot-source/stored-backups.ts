@@ -20,8 +20,8 @@ import { toResolvedStore, connectToStore, type StoreContext } from '../stores/st
 const listTimeoutMs = 15_000;
 
 /**
- * The newest backup in each store. If a store can't be listed, warns and uses the agents' records of it. Never throws,
- * because a recovery doesn't depend on any store.
+ * The newest backup in each store. If a store can't be listed, reports that as a doubt and uses the agents' records
+ * of it. Never throws, because a recovery doesn't depend on any store.
  * @param storeContext `open` should return only the nodes that answer; otherwise each request waits for the silent
  * ones.
  */
@@ -33,7 +33,7 @@ export async function fetchNewestBackupPerStore(storeContext: StoreContext): Pro
     // No warning is needed in these cases: agents that aren't enrolled have no stores, and if no agent answers, the
     // command fails with its own error.
     if (error.reason === 'not-enrolled' || error.reason === 'no-agents') return;
-    terminal.note(`warning: ${storeLabel} may have a newer backup: ${error.message}`);
+    terminal.doubt(`${storeLabel} may have a newer backup: ${error.message}`);
   };
   const connection = await storeContext.open();
   const [knownStores, trust, { states }] = await Promise.all([
@@ -81,7 +81,7 @@ async function fetchNewestInStore(
       return (entriesSoFar) => entriesSoFar.slice(-1).every(isFromClusterMember) && hasFoundLatest(entriesSoFar);
     });
     for (const [node, { message }] of catalog.failuresByNode) {
-      storeContext.context.terminal.note(`warning: store ${store.name} on ${node} may have a newer backup: ${message}`);
+      storeContext.context.terminal.doubt(`store ${store.name} on ${node} may have a newer backup: ${message}`);
     }
     const entries = catalog.entries.filter(isFromClusterMember);
     return newestBackupsIn({ ...catalog, entries }, selector).map(({ name, manifest }) => {

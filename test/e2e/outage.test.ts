@@ -36,7 +36,7 @@ async function expectQuorumLost(): Promise<void> {
   expect(row).toMatchObject({ status: 'running, cannot commit' });
   expect(document.problems[0]?.next).toBe('kubectl etcd snapshot save --node cp1');
   const saved = await stage.plugin(['snapshot', 'save', 'survivor.db', '--force', '--from', 'cp1']);
-  expectCode(saved, 0);
+  expectCode(saved, 3);
   expectCode(await stage.plugin(['snapshot', 'verify', 'survivor.db']), 0);
 }
 
@@ -289,7 +289,7 @@ describe('with quorum lost', () => {
       const begunMs = performance.now();
       expectCode(await stage.there('cp1', ['status']), 4);
       expectInTime(performance.now() - begunMs, 5_000);
-      expectCode(await stage.there('cp1', ['snapshot', 'save', '/run/survivor.db']), 0);
+      expectCode(await stage.there('cp1', ['snapshot', 'save', '/run/survivor.db']), 3);
     },
     caseTimeoutMs,
   );

@@ -84,7 +84,7 @@ test('backups and repairs refuse the abandoned cluster, and stop nothing', async
   expect(await plugin('cron', `member fence ${yes}`, 5)).toMatch(/does not allow this/);
   expect(await runningNodes()).toEqual(oldNodes);
 
-  await plugin('cron', 'snapshot save named.db --node n2', 0);
+  await plugin('cron', 'snapshot save named.db --node n2', 3);
   expect(await readFile(join(work, 'named.db.json'), 'utf8')).toMatch(/"outside": "the cluster on n2 is abandoned/);
 });
 

@@ -176,6 +176,16 @@ describe('snapshots in stores, in sequence', () => {
     expect(allowed).toMatchObject({ code: 0 });
     expect(allowed.stderr).toContain(`warning: ${first} is not signed`);
 
+    // Deleting the manifest doesn't help a forger, as long as the folder has any signed backup.
+    tampered('bare', manifestOf('a'));
+    const bare = first.replace(/-\d{4}/, '-2000');
+    writeFileSync(join(work, 'bare', bare), readFileSync(join(work, 'a', first)));
+    for (const which of [[bare, '--store', './bare'], [`bare/${bare}`]]) {
+      const verify = ['snapshot', 'verify', ...which, '--identity', 'key.txt'];
+      expect(expectCode(await plugin(verify), 5).stderr).toMatch(/has no manifest[^]*--allow-unsigned/);
+      expectCode(await plugin([...verify, '--allow-unsigned']), 0);
+    }
+
     // Different bytes with the same name and length.
     tampered('bytes', manifestOf('a'));
     const bytes = readFileSync(join(work, 'a', first));

@@ -197,7 +197,7 @@ testAll('detects an overwritten increment without a drill, and accepts it again 
     [two]: { state: 'broken', problem: expect.stringContaining('damaged') },
     [three]: { state: 'broken', verified: null },
   });
-  const verified = done(await plugin('snapshot', 'verify', 'latest', '--store', 'changed'));
+  const verified = expectCode(await plugin('snapshot', 'verify', 'latest', '--store', 'changed'), 3);
   expect(verified.stdout).toContain(`${one} is intact`);
   expect(verified.stderr).toContain(`the preceding backup ${two} is unusable: it is damaged`);
 

@@ -262,7 +262,7 @@ describeEach(etcdVersions, ['3.5'])('etcd %s, three members', (version) => {
     expect(lost.document.quorum).toMatchObject({ healthy: 0, needed: 2 });
     expectInTime(lost.tookMs, 6_000);
     const saved = await plugin(['snapshot', 'save', 'survivor.db']);
-    expect(saved).toMatchObject({ stderr: expect.stringContaining('could not confirm'), code: 0 });
+    expect(saved).toMatchObject({ stderr: expect.stringContaining('could not confirm'), code: 3 });
     const manifest = JSON.parse(readFileSync(join(work, 'survivor.db.json'), 'utf8')) as ManifestJson;
     expect(manifest.node).toBe('n1');
     expect(manifest.confirmed.unconfirmed).toBeDefined();

@@ -258,6 +258,14 @@ describe('a recovery bundle', () => {
       stderr: expect.stringContaining('--with-pki') as unknown,
     });
 
+    const orphan = bundle.replace(/-\d{4}/, '-2000');
+    writeFileSync(join(store, orphan), readFileSync(join(store, bundle)));
+    expect(await shown(`with-pki/${orphan}`)).toMatchObject({
+      code: 5,
+      stderr: expect.stringContaining('no manifest') as unknown,
+    });
+    expect(await shown(`with-pki/${orphan}`, '--allow-unsigned')).toMatchObject({ code: 0 });
+
     // Anyone who controls the store has the public key, and can encrypt a fake bundle to it.
     await sealed('his');
     for (const given of ways) {

@@ -183,7 +183,7 @@ describeEach(etcdVersions, ['3.5'])('etcd %s', (version) => {
     test('works with a warning when quorum is lost, and fails clearly when etcd is dead', async () => {
       await Promise.all(['n2', 'n3'].map((name) => cluster.killEtcd(name)));
       const { code, document, stderr } = await diff('--from', 'n1');
-      expect(code).toBe(0);
+      expect(code).toBe(3);
       expect(document).toMatchObject({ lost: { keys: 430 }, broughtBack: { keys: 62 }, setBack: { keys: 1 } });
       expect(document.live?.unconfirmed).toBeDefined();
       expect(stderr).toContain('n1 could not confirm that it has every acknowledged write');

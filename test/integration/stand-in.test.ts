@@ -166,3 +166,11 @@ test('`defrag` works on a member that has lost its quorum', async () => {
   const wait = `until curl -s $ETCDCTL_ENDPOINTS/metrics | grep -x 'etcd_server_has_leader 0'; do sleep 0.1; done`;
   expect(await outputOf(`${wait}; etcdctl defrag`, options)).toContain('Finished defragmenting');
 });
+
+test("`snapshot save` writes the data of a member without a quorum, but doesn't pass it off as current", async () => {
+  const ran = await runLine('etcdctl snapshot save alone.db; echo $?; ls alone.db', options);
+  expect(ran).toMatchObject({
+    stdout: expect.stringMatching(/\n3\nalone.db\n$/),
+    stderr: expect.stringContaining('could not confirm'),
+  });
+});

@@ -6,6 +6,7 @@ import { decryptPayload } from './age-payload.ts';
 import { ByteReader } from './byte-reader.ts';
 import { decompress } from './compress.ts';
 import { corruptEncodingFailure } from './damage.ts';
+import { limitToDeclaredSize } from './declared-size.ts';
 import { detectEncodingLayer, magicProbeLengthBytes, type EncodingLayer } from './magic.ts';
 import { SizeAndSha256Hasher, observeChunks } from './seal.ts';
 
@@ -51,7 +52,7 @@ const maxLayers = 3;
 /**
  * Removes all layers of encryption and compression. Needs at most 128 MiB of memory, the largest supported zstd window.
  * @throws {Failure} when the bytes are requested: `seal-identity-needed`, `seal-wrong-identity`, `seal-damaged`,
- * `seal-armored`, `seal-window-too-large`.
+ * `seal-armored`, `seal-window-too-large`, `import-too-large`.
  */
 export function decryptAndDecompress(
   storedBytes: AsyncIterable<Buffer>,
@@ -68,7 +69,8 @@ export function decryptAndDecompress(
       const reader = readers.use(new ByteReader(bytes));
       const layer = detectEncodingLayer(await reader.peek(magicProbeLengthBytes));
       if (layer === undefined) {
-        yield* reader;
+        // Bundles and increments pass through here too, and their readers have limits of their own.
+        yield* layers.length === 0 ? reader : limitToDeclaredSize(reader, { acceptsAnyContent: true });
         return;
       }
       if (layer === 'armored age') throw armoredFailure();

@@ -5,6 +5,7 @@ import { likelyTimeMs, mayBeNewer, type BackupChoice } from './choose.ts';
 import { contentsText } from './contents.ts';
 
 const maxListedBackups = 3;
+const possiblyNewerText = 'unusable, and possibly newer';
 
 /** The backup's name, in the form that a SNAPSHOT argument accepts. */
 export function backupName({ path, entry }: Pick<SurveyedBackup, 'path' | 'entry'>): string {
@@ -28,12 +29,12 @@ export function describeBackup({ identity, verdict }: SurveyedBackup): string {
 export function describeSkipped(
   backups: readonly SurveyedBackup[],
   { best: bestBackup, abandoned: abandonedBackups }: BackupChoice,
-): string[] {
+): { readonly text: string; readonly isPossiblyNewer: boolean }[] {
   const skipReasonOf = (backup: SurveyedBackup) => {
     const { identity, verdict } = backup;
     if (abandonedBackups.includes(backup)) return 'from a history that a restore has replaced';
     if (verdict.state === 'damaged') {
-      return mayBeNewer(backup, bestBackup) ? 'unusable, and possibly newer' : 'unusable';
+      return mayBeNewer(backup, bestBackup) ? possiblyNewerText : 'unusable';
     }
     if (identity === undefined) return 'of unknown content';
     if (identity.contents !== bestBackup.identity.contents) return 'not a Kubernetes cluster';
@@ -45,8 +46,7 @@ export function describeSkipped(
     const lines = group
       .slice(0, maxListedBackups)
       .map((backup) => `skipping ${backupName(backup)}, which is ${reason} (${describeBackup(backup)})`);
-    return group.length > maxListedBackups
-      ? [...lines, `skipping ${group.length - maxListedBackups} more, also ${reason}`]
-      : lines;
+    if (group.length > maxListedBackups) lines.push(`skipping ${group.length - maxListedBackups} more, also ${reason}`);
+    return lines.map((text) => ({ text, isPossiblyNewer: reason === possiblyNewerText }));
   });
 }

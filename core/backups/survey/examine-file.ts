@@ -169,6 +169,7 @@ const damageReasons: readonly Reason[] = [
   'snapshot-damaged',
   'snapshot-altered',
   'not-a-database',
+  'import-too-large',
 ];
 
 /**

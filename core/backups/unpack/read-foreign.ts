@@ -6,6 +6,7 @@ import { readTar, type TarEntry } from '../../base/files/archive/read-tar.ts';
 import { isZip, readZip } from '../../base/files/archive/read-zip.ts';
 import type { Digest } from '../../base/protocol/values.ts';
 import { ByteReader } from '../seal/byte-reader.ts';
+import { limitToDeclaredSize, type DeclaredSizeOptions } from '../seal/declared-size.ts';
 import { observeChunks } from '../seal/seal.ts';
 import type { DecryptionKeys } from '../seal/unseal.ts';
 import { entrySeparator } from './entry-name.ts';
@@ -31,7 +32,7 @@ export interface LocationInArchive {
   readonly entry: string | undefined;
 }
 
-export interface ExtractSnapshotOptions {
+export interface ExtractSnapshotOptions extends DeclaredSizeOptions {
   readonly identities: DecryptionKeys;
   /** Selects a file in an archive that holds several databases. */
   readonly entry?: string | undefined;
@@ -39,18 +40,18 @@ export interface ExtractSnapshotOptions {
   readonly onLogFile?: ((entry: TarEntry) => Promise<void>) | undefined;
   /** Called for each file of an archive that is not a database. */
   readonly onOtherFile?: ((entry: string) => void) | undefined;
-  /** Guards against decompression bombs. The default exceeds any etcd database. */
-  readonly maxBytes?: number | undefined;
 }
 
-const defaultMaxBytes = 64 * 1024 ** 3;
+/** Larger than any etcd database. */
+const maxZipBytes = 64 * 1024 ** 3;
 const tarMagicOffset = 257;
 /** How many leading bytes are needed to detect the file type. */
 export const formatProbeLengthBytes = tarMagicOffset + 5;
 
 /**
  * Extracts the database from another tool's snapshot, in one pass and with bounded memory.
- * @throws {Failure} while reading: `import-ambiguous`, `import-nothing-found`, `import-too-large`, `archive-damaged`.
+ * @throws {Failure} while reading: `import-ambiguous`, `import-nothing-found`, `archive-damaged`; the failures of
+ * `limitToDeclaredSize`.
  */
 export function extractThirdPartySnapshot(
   storedBytes: AsyncIterable<Buffer>,
@@ -66,7 +67,7 @@ export function extractThirdPartySnapshot(
     layers = decodedStream.layers();
     if (!isArchive(firstBytes)) {
       if (options.entry !== undefined) throw noDatabaseFailure(0, options.entry);
-      yield* reader;
+      yield* limitToDeclaredSize(reader, options);
       return;
     }
     const databasePaths: string[] = [];
@@ -87,11 +88,7 @@ export function extractThirdPartySnapshot(
     if (databasePaths.length === 0) throw noDatabaseFailure(otherFileCount, options.entry);
   }
 
-  return {
-    bytes: limitBytes(extract(), options.maxBytes ?? defaultMaxBytes),
-    location: () => ({ layers, entry }),
-    stored: () => decodedStream.stored(),
-  };
+  return { bytes: extract(), location: () => ({ layers, entry }), stored: () => decodedStream.stored() };
 }
 
 /** @param firstBytes the file's first `formatProbeLengthBytes`. */
@@ -133,8 +130,9 @@ export async function* databasesIn(
   await using reader = new ByteReader(decodedStream.bytes);
   const firstBytes = await reader.peek(formatProbeLengthBytes);
   if (isArchive(firstBytes)) yield* databasesInArchive(reader, options, { layers: decodedStream.layers() });
-  else if (looksLikeBbolt(firstBytes)) yield { bytes: reader, layers: decodedStream.layers(), entry: undefined };
-  else options.onOtherFile(undefined, firstBytes);
+  else if (looksLikeBbolt(firstBytes)) {
+    yield { bytes: limitToDeclaredSize(reader, options), layers: decodedStream.layers(), entry: undefined };
+  } else options.onOtherFile(undefined, firstBytes);
 }
 
 /**
@@ -146,10 +144,10 @@ async function* databasesInArchive(
   options: WalkOptions,
   parent: { readonly layers: readonly string[]; readonly prefix?: string },
 ): AsyncGenerator<PackedDatabase, void, undefined> {
-  const { identities, onLogFile, onOtherFile, maxBytes = defaultMaxBytes } = options;
+  const { identities, onLogFile, onOtherFile } = options;
   const wantedEntry = options.entry && stripLeadingDotSlash(options.entry);
   const format = isTar(await archive.peek(formatProbeLengthBytes)) ? 'tar' : 'zip';
-  for await (const file of format === 'tar' ? readTar(archive) : readZip(archive, { maxBytes })) {
+  for await (const file of format === 'tar' ? readTar(archive) : readZip(archive, { maxBytes: maxZipBytes })) {
     if (file.kind !== 'file') continue;
     const entry = `${parent.prefix ?? ''}${stripLeadingDotSlash(file.path)}`;
     const prefix = `${entry}${entrySeparator}`;
@@ -172,7 +170,14 @@ async function* databasesInArchive(
     const layers = [...parent.layers, format, ...decodedEntry.layers()];
     if (firstBytes instanceof Failure) onOtherFile(entry, firstBytes);
     else if (looksLikeBbolt(firstBytes) || isMemberDatabasePath(entry)) {
-      yield { bytes: reader, layers, entry, modifiedAt: file.modifiedAt?.toJSON() };
+      // A member's log may make up for the first pages of its database.
+      const acceptsAnyContent = options.acceptsAnyContent === true || isMemberDatabasePath(entry);
+      yield {
+        bytes: limitToDeclaredSize(reader, { ...options, acceptsAnyContent }),
+        layers,
+        entry,
+        modifiedAt: file.modifiedAt?.toJSON(),
+      };
     } else if (!isArchive(firstBytes) || parent.prefix !== undefined) onOtherFile(entry, firstBytes);
     else {
       try {
@@ -204,22 +209,6 @@ async function peekFirstBytes(reader: ByteReader): Promise<Buffer | Failure> {
 
 export function looksLikeBbolt(firstBytes: Buffer): boolean {
   return firstBytes.length >= pageHeaderBytes + 4 && firstBytes.readUInt32LE(pageHeaderBytes) === magic;
-}
-
-async function* limitBytes(bytes: AsyncIterable<Buffer>, maxBytes: number): AsyncGenerator<Buffer, void, undefined> {
-  let totalBytes = 0;
-  for await (const chunk of bytes) {
-    totalBytes += chunk.length;
-    if (totalBytes > maxBytes) {
-      throw refusalFailure({
-        reason: 'import-too-large',
-        what: 'the unpacked file is larger than any etcd database',
-        why: `it is larger than ${maxBytes} bytes`,
-        next: 'check what the file contains before you unpack it',
-      });
-    }
-    yield chunk;
-  }
 }
 
 function ambiguousArchiveFailure(paths: readonly string[]): Failure {

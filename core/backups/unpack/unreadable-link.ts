@@ -3,13 +3,16 @@ import type { Reason } from '../../base/errors/reasons.ts';
 
 /** Failures that concern one stored file rather than the store or this machine. */
 const fileSpecificReasons = new Set<Reason>([
+  'archive-damaged',
+  'import-too-large',
+  'not-a-database',
   'seal-damaged',
   'seal-wrong-identity',
   'snapshot-altered',
   'store-file-missing',
 ]);
 
-/** A failure to read one file of a backup chain. The message names the file, because a restore may read hundreds. */
+/** A failure to read one file. The message names the file, because a restore from a chain may read hundreds. */
 export class UnreadableChainFileFailure extends Failure {
   readonly file: string;
 

@@ -53,8 +53,10 @@ const pageSizes: readonly number[] = Array.from(
   (_, power) => minPageBytes * 2 ** power,
 );
 
+type MetaSource = Pick<RandomAccessSource, 'sizeBytes' | 'read'>;
+
 /** Reads both metas. If meta 0 is unreadable, looks for meta 1 at every page size. */
-export async function readMetaPages(source: RandomAccessSource): Promise<MetaPages> {
+export async function readMetaPages(source: MetaSource): Promise<MetaPages> {
   const first = await readMeta(source, 0, 0);
   let second: Meta | BadMeta | undefined;
   for (const offset of 'why' in first ? pageSizes : [first.pageBytes]) {
@@ -67,7 +69,7 @@ export async function readMetaPages(source: RandomAccessSource): Promise<MetaPag
   return { current, older, badMetas: metas.filter((meta) => 'why' in meta) };
 }
 
-async function readMeta(source: RandomAccessSource, page: number, offset: number): Promise<Meta | BadMeta> {
+async function readMeta(source: MetaSource, page: number, offset: number): Promise<Meta | BadMeta> {
   if (offset + minMetaPageBytes > source.sizeBytes) {
     return { page, offset: source.sizeBytes, why: 'the file ends before this meta page' };
   }

@@ -148,7 +148,7 @@ async function saveSnapshotFromDataDir(
     salvageResult,
     advise`to save what there is: $ kubectl etcd salvage --node ${salvageResult.name} --to ${file}`,
   );
-  const { cluster } = await salvageContext.open();
+  const { cluster, nodes } = await salvageContext.open();
   const manifest = await writeSalvagedSnapshot(salvageResult, {
     file,
     replace,
@@ -157,6 +157,8 @@ async function saveSnapshotFromDataDir(
     signal: context.signal,
   });
   progress.end();
-  context.terminal.note(`warning: ${salvageResult.name} is stopped, so other members may have later writes`);
+  if (nodes.length > 1 || manifest.members.length > 1) {
+    context.terminal.doubt(`${salvageResult.name} is stopped, so other members may have later writes`);
+  }
   return { file, manifest };
 }

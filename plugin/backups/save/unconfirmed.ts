@@ -1,22 +1,13 @@
 import { describeScope } from '../../../core/backups/scope.ts';
-import { inLines } from '../../../core/base/errors/advice.ts';
 import { advise } from '../../../core/base/errors/failure.ts';
 import type { SnapshotManifest } from '../../../core/data/snapshot/manifest.ts';
 import type { Terminal } from '../../report/terminal.ts';
 
 /**
- * Warns about a snapshot's limitations. They don't fail the save, because in a disaster any snapshot is worth having.
+ * Reports a snapshot's limitations. The snapshot is saved anyway, because in a disaster any snapshot is worth having.
  */
 export function warnIfSnapshotUnconfirmed(terminal: Terminal, manifest: SnapshotManifest): void {
-  const { confirmed: confirmation, node, revision, holdsLess: dataShortfall, pagesChecked } = manifest;
-  if (pagesChecked !== true) {
-    terminal.note(
-      inLines([
-        `warning: the agent on ${node} is too old to check the pages of the database`,
-        advise`  next  check this snapshot: $ kubectl etcd snapshot verify SNAPSHOT; update the agents: $ kubectl etcd install`,
-      ]),
-    );
-  }
+  const { confirmed: confirmation, node, revision, holdsLess: dataShortfall } = manifest;
   if (dataShortfall !== undefined) {
     terminal.note(
       [
@@ -28,32 +19,30 @@ export function warnIfSnapshotUnconfirmed(terminal: Terminal, manifest: Snapshot
   const bundleDefect = manifest.bundle?.whyNoKeys ?? manifest.bundle?.whyIncomplete;
   // An etcd without Kubernetes has no UID, and needs none of those files.
   if (bundleDefect !== undefined && manifest.cluster.uid !== undefined) {
-    terminal.note(
-      `warning: the cluster could not be rebuilt from the recovery bundle of ${node}\n  why   ${bundleDefect}`,
-    );
+    terminal.doubt(`the cluster could not be rebuilt from the recovery bundle of ${node}\n  why   ${bundleDefect}`);
   } else if (manifest.bundle?.scope?.canRebuild === false && manifest.cluster.uid !== undefined) {
     terminal.note(`The backup is ${describeScope(manifest.bundle.scope).join('\n  why   ')}`);
   }
   if (!('unconfirmed' in confirmation)) return;
-  terminal.note(
+  terminal.doubt(
     [
-      `warning: ${node} could not confirm that it has every acknowledged write`,
+      `${node} could not confirm that it has every acknowledged write`,
       `  why   ${confirmation.unconfirmed}`,
       `  the snapshot has the data this member had applied, up to revision ${revision}`,
     ].join('\n'),
   );
 }
 
-/** Warns if the snapshot omits another etcd on the node, or is from a member that may not belong to the cluster. */
+/** Says if the snapshot omits another etcd on the node, or is from a member that may not belong to the cluster. */
 export function warnAboutSnapshotSource(
   terminal: Terminal,
   { outside: whyOutsideCluster, node, without: omittedEtcds = [] }: SnapshotManifest,
 ): void {
   for (const name of omittedEtcds) {
     terminal.note(
-      advise`warning: it does not contain the data of ${name}, another etcd of ${node}\n  next  $ kubectl etcd snapshot save --node ${node} --etcd ${name}`,
+      advise`The snapshot does not contain the data of ${name}, another etcd of ${node}\n  next  $ kubectl etcd snapshot save --node ${node} --etcd ${name}`,
     );
   }
   if (whyOutsideCluster === undefined) return;
-  terminal.note(`warning: ${node} may not belong to the cluster\n  why   ${whyOutsideCluster}`);
+  terminal.doubt(`${node} may not belong to the cluster\n  why   ${whyOutsideCluster}`);
 }

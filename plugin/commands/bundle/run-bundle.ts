@@ -80,7 +80,10 @@ async function* readBundleFiles({
   const { signal } = context;
   try {
     const storeContext = { flags, context, open: once(open) };
-    yield* readBundle(await streamRecoveryBundle(bundleRef, { store: flags.store, storeContext }), { identities });
+    yield* readBundle(
+      await streamRecoveryBundle(bundleRef, { store: flags.store, allowUnsigned: flags.allowUnsigned, storeContext }),
+      { identities },
+    );
   } catch (error) {
     signal.throwIfAborted();
     if (error instanceof Failure) throw error;

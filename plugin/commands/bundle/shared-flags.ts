@@ -7,4 +7,5 @@ export const bundleArgument = {
 export const bundleFlags = {
   ...ageIdentityFlag,
   '--store <store>': 'Store that holds the bundle: its name or URL; default: the only one',
+  '--allow-unsigned': "Use a bundle's file even if its snapshot's signed manifest is missing",
 } as const;

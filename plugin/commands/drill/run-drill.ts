@@ -23,9 +23,8 @@ export async function runDrill(
   progress.end();
   if (flags.apiServer === true && report.listed === undefined) throw tooOldFailure('drill', report.node);
   for (const resource of report.listed?.unchecked ?? []) {
-    terminal.note(`warning: ${resource} was not checked: it needs its conversion webhook`);
+    terminal.doubt(`${resource} was not checked: it needs its conversion webhook`);
   }
-  for (const { name, why } of report.skipped ?? []) terminal.note(`warning: skipping ${name}, which is newer: ${why}`);
   if (format === 'json' || format === 'yaml') terminal.print(formatValue(report, format));
   else terminal.print(renderReport(report, report.node, context));
   return exitCode.done;

@@ -40,7 +40,7 @@ export async function runFileStatus(
   signal.throwIfAborted();
   const manifest = foundManifest?.revision === status.summary.revision ? foundManifest : undefined;
   if (manifest !== foundManifest) {
-    terminal.note(`warning: ignoring the manifest of ${file}, which describes another snapshot`);
+    terminal.doubt(`ignoring the manifest of ${file}, which describes another snapshot`);
   }
   if (etcdutlFormat !== undefined) {
     terminal.print(formatLikeEtcdutl(status, etcdutlFormat));

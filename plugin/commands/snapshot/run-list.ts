@@ -39,13 +39,12 @@ export async function runSnapshotList(
   const renderOptions = { format, nowMs: Date.now(), widthColumns: terminal.widthColumns, paint: terminal.paint };
   const nodeLocation = parseNodeLocation(options.store ?? '');
   if (nodeLocation !== undefined) {
-    const warn = (text: string) => terminal.note(`warning: ${text}`);
     const { backups, notListed: omittedCount = 0 } = await surveyOnNode(nodeLocation, {
       storeContext,
       flags: {},
       progress,
       signal,
-      warn,
+      doubtChoice: (text) => terminal.doubt(text),
     });
     progress.end();
     const toNodeUrl = (path: string) => formatNodeFileUrl(nodeLocation.node, path);
@@ -95,14 +94,14 @@ export async function runSnapshotList(
       (snapshot) => snapshot.problem,
     )) {
       terminal.note(
-        `warning: ${firstSnapshot?.name}${otherSnapshots.length === 0 ? '' : ` and ${otherSnapshots.length} more`}: ${problem}`,
+        `${firstSnapshot?.name}${otherSnapshots.length === 0 ? '' : ` and ${otherSnapshots.length} more`}: ${problem}`,
       );
     }
   }
   const otherClusterCount = catalog.entries.length - rows.length;
   if (otherClusterCount > 0) terminal.note(`and ${otherClusterCount} from other clusters: --all-clusters`);
-  for (const [node, { message }] of catalog.failuresByNode) terminal.note(`warning: ${node} is not listed: ${message}`);
-  return catalog.failuresByNode.size === 0 ? exitCode.done : exitCode.degraded;
+  for (const [node, { message }] of catalog.failuresByNode) terminal.doubt(`${node} is not listed: ${message}`);
+  return exitCode.done;
 }
 
 /** Adds a row for each backup found inside another tool's file, and removes the row for the file itself. */

@@ -55,12 +55,10 @@ export async function runSnapshotPrune(
     );
     if (holdsOnlyForeignFiles(catalog, decisions)) {
       const store = options.store ?? resolvedStore.title;
-      terminal.note(
-        advise`warning: cannot prune ${resolvedStore.title}: no file in it is known to be a snapshot of ${cluster.name}\nsee where the files came from: $ kubectl etcd snapshot list ${store} --all-clusters\ndelete those that you no longer need: $ kubectl etcd snapshot delete ${store} NAME`,
+      terminal.doubt(
+        advise`cannot prune ${resolvedStore.title}: no file in it is known to be a snapshot of ${cluster.name}\nsee where the files came from: $ kubectl etcd snapshot list ${store} --all-clusters\ndelete those that you no longer need: $ kubectl etcd snapshot delete ${store} NAME`,
       );
-      return exitCode.degraded;
-    }
-    if (!isStructured) terminal.note(formatSummary(decisions, resolvedStore.title, 'would be deleted'));
+    } else if (!isStructured) terminal.note(formatSummary(decisions, resolvedStore.title, 'would be deleted'));
     return exitCode.done;
   }
   terminal.note(renderDecisions(decisions, context) + formatSummary(decisions, resolvedStore.title, 'will be deleted'));

@@ -147,7 +147,7 @@ const maxListedBackups = 10;
 export function acceptChoice(
   choice: BackupChoice | undefined,
   { title, backups }: { readonly title: string; readonly backups: readonly SurveyedBackup[] },
-  { terminal, warn }: Pick<SnapshotOpenOptions, 'terminal' | 'warn'>,
+  { terminal, remark, doubtChoice }: Pick<SnapshotOpenOptions, 'terminal' | 'remark' | 'doubtChoice'>,
 ): SurveyedBackup {
   const formatBackup = (backup: SurveyedBackup) => `${backupName(backup)} (${describeBackup(backup)})`;
   if (choice === undefined) {
@@ -176,8 +176,10 @@ export function acceptChoice(
     });
   }
   terminal.note(`Using ${formatBackup(bestBackup)}, the newest usable snapshot in ${title}`);
-  describeSkipped(backups, choice).forEach(warn);
-  if (bestBackup.notApplied !== undefined) warn(`${backupName(bestBackup)}: ${bestBackup.notApplied}`);
+  for (const { text, isPossiblyNewer } of describeSkipped(backups, choice)) {
+    (isPossiblyNewer ? doubtChoice : remark)(text);
+  }
+  if (bestBackup.notApplied !== undefined) doubtChoice(`${backupName(bestBackup)}: ${bestBackup.notApplied}`);
   return bestBackup;
 }
 

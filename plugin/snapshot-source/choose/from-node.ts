@@ -25,7 +25,8 @@ export async function openOnNode(location: NodeLocation, openOptions: ConnectedO
   const { writtenAt, notApplied, ...input } = await openNodeSnapshotStream({ ...location, path }, storeContext);
   const { title, manifest, bytes } = input;
   refuseDelta(title, userCommand`${formatNodeFileUrl(location.node, posix.dirname(path))}`);
-  if (notApplied !== undefined) openOptions.warn(`${title}: ${notApplied}`);
+  const isNamed = path === splitEntry(location.path).file;
+  if (notApplied !== undefined) openOptions[isNamed ? 'remark' : 'doubtChoice'](`${title}: ${notApplied}`);
   const verdict = manifest && (await checkFileSignature(title, manifest, { storeContext, rejectedVerdicts }));
   const open = async (chosenEntry?: string) => {
     progress.wait(`fetching ${title}`);
@@ -55,16 +56,18 @@ async function chooseOnNode({ node, path }: NodeLocation, openOptions: Connected
     { title, backups },
     openOptions,
   );
-  if (chosenBackup.isOpenToOthers) openOptions.warn(`a user other than root could have changed ${chosenBackup.path}`);
+  if (chosenBackup.isOpenToOthers) {
+    openOptions.doubtChoice(`a user other than root could have changed ${chosenBackup.path}`);
+  }
   return backupName(chosenBackup).slice(formatNodeFileUrl(node, '').length);
 }
 
 /** The backups in a folder on a node. Empty for a file or a data directory. */
 export async function surveyOnNode(
   { node, path }: Omit<NodeLocation, 'kind'>,
-  openOptions: Pick<ConnectedOpenOptions, 'storeContext' | 'flags' | 'progress' | 'signal' | 'warn'>,
+  openOptions: Pick<ConnectedOpenOptions, 'storeContext' | 'flags' | 'progress' | 'signal' | 'doubtChoice'>,
 ): Promise<FoundBackupsReply> {
-  const { storeContext, flags, progress, signal, warn } = openOptions;
+  const { storeContext, flags, progress, signal, doubtChoice } = openOptions;
   const title = formatNodeFileUrl(node, path);
   progress.wait(`examining ${title}`);
   const connection = await storeContext.open();
@@ -74,6 +77,8 @@ export async function surveyOnNode(
     timeoutMs: surveyTimeoutMs,
   };
   const reply = await askAgent(connection, getNodeByName(connection, node), request, signal);
-  if (reply.stoppedAt !== undefined) warn(`the search on ${node} gave up at ${reply.stoppedAt}, so there may be more`);
+  if (reply.stoppedAt !== undefined) {
+    doubtChoice(`the search on ${node} gave up at ${reply.stoppedAt}, so there may be more`);
+  }
   return reply;
 }

@@ -5,7 +5,7 @@ import { advise, Failure, refusalFailure } from '../../../core/base/errors/failu
 import { isFolderAt } from '../../../core/base/files/file-kind.ts';
 import { quotedCommand, userCommand } from '../../../core/base/text/shell.ts';
 import { manifestPath, readManifest, type SnapshotManifest } from '../../../core/data/snapshot/manifest.ts';
-import { parseBackupFileName } from '../../../core/data/snapshot/store-names.ts';
+import { bundleSuffix, parseBackupFileName } from '../../../core/data/snapshot/store-names.ts';
 import { findMemberDatabase } from '../../../core/backups/survey/data-directory.ts';
 import { backupName } from '../../../core/backups/survey/describe.ts';
 import {
@@ -14,7 +14,7 @@ import {
   isNamedLikeSnapshot,
   lastRevisionOfDelta,
 } from '../../../core/backups/survey/names.ts';
-import { checkFileSignature } from '../../stores/catalog/trust.ts';
+import { checkFileSignature, createSignatureChecker, enforceMissingManifest } from '../../stores/catalog/trust.ts';
 import { hasPathSeparator, storeFlagAdvice } from '../../stores/location.ts';
 import { resolveSnapshotInput } from '../../snapshot-files/find-input.ts';
 import { openSnapshotInput } from '../../snapshot-files/open-input.ts';
@@ -37,7 +37,7 @@ export async function openPath(snapshotRef: string, openOptions: SnapshotOpenOpt
   refuseDelta(file, userCommand`${dirname(file)}`);
   await refuseManifest(file);
   const deltaWarning = describeDeltasAfter(basename(file), await listNames(dirname(file)));
-  if (deltaWarning !== undefined) openOptions.warn(`${file}: ${deltaWarning}`);
+  if (deltaWarning !== undefined) openOptions.remark(`${file}: ${deltaWarning}`);
   const open = (chosenEntry?: string) => openOneFile(file, chosenEntry, openOptions);
   return await openOrChooseInArchive(localFile(file, stats), { entry, open }, openOptions);
 }
@@ -51,19 +51,22 @@ export async function openFolder(
   if (memberDatabase !== undefined) {
     const otherDatabases = (await listNames(folder)).filter((name) => /\.db\b/.test(name) && !isCompanionFile(name));
     if (otherDatabases.length > 0) {
-      openOptions.warn(
+      openOptions.doubtChoice(
         `${folder} is read as a data directory; files such as ${otherDatabases.at(-1)} in it were not examined`,
       );
     }
     return await openOneFile(memberDatabase, undefined, openOptions);
   }
   const { files, warnings } = await listFolder(folder, openOptions.signal);
-  warnings.forEach(openOptions.warn);
+  warnings.forEach(openOptions.doubtChoice);
   const survey = await surveyFiles(files, openOptions);
   const [firstBackup, ...otherBackups] = survey.backups;
   // If there is at most one backup, skip the selection, and let the command report any problem with the file or folder.
   if (firstBackup === undefined) return await openOneFile(folder, undefined, openOptions);
-  if (otherBackups.length === 0 && beforeMs === undefined) return await openPath(firstBackup.path, openOptions);
+  if (otherBackups.length === 0 && beforeMs === undefined) {
+    if (firstBackup.notApplied !== undefined) openOptions.doubtChoice(`${firstBackup.path}: ${firstBackup.notApplied}`);
+    return await openPath(firstBackup.path, openOptions);
+  }
   const snapshot = await chooseSnapshot(
     survey,
     { title: folder, beforeMs, open: ({ metadata }, entry) => openOneFile(metadata.path, entry, openOptions) },
@@ -88,6 +91,9 @@ async function openOneFile(
   const { storeContext, rejectedVerdicts, progress } = openOptions;
   const manifest = rejectedVerdicts && (await readManifest(file));
   if (manifest?.signature !== undefined) progress.wait('checking the signature');
+  if (storeContext && rejectedVerdicts && manifest === undefined && (await hasLostManifest(file))) {
+    enforceMissingManifest(file, await createSignatureChecker(storeContext), rejectedVerdicts);
+  }
   const verdict =
     storeContext &&
     rejectedVerdicts &&
@@ -110,6 +116,12 @@ export async function isOwnStore(folder: string): Promise<boolean> {
     return false;
   }
   return (await newestOwnManifest(folder))?.verified !== undefined;
+}
+
+/** Whether a file that has no manifest is named like one of our backups or bundles, and lies among signed ones. */
+export async function hasLostManifest(file: string): Promise<boolean> {
+  const isOurs = isOwnFileName(basename(file)) || file.endsWith(bundleSuffix);
+  return isOurs && (await newestOwnManifest(dirname(file)))?.signature !== undefined;
 }
 
 function isOwnFileName(name: string): boolean {

@@ -25,7 +25,7 @@ export async function listForeignBackups(
   const surveyOptions = { ...options, identities: [] };
   if (path === undefined) {
     const { files, warnings } = await listForeignFiles({ ...catalog, all }, options.signal);
-    for (const warning of warnings) options.terminal.note(`warning: ${warning}`);
+    for (const warning of warnings) options.terminal.doubt(warning);
     const survey = await surveyFiles(
       files.filter(({ name }) => !ownNames.has(name)),
       surveyOptions,
@@ -40,7 +40,7 @@ export async function listForeignBackups(
   const listing = stats.isFile()
     ? { files: [localFile(path, stats)], warnings: [] }
     : await listFolder(path, options.signal);
-  for (const warning of listing.warnings) options.terminal.note(`warning: ${warning}`);
+  for (const warning of listing.warnings) options.terminal.doubt(warning);
   // Skip dot files, because a store uses such names for files that are still being written.
   const isForeign = (name: string) => !ownNames.has(name) && !name.startsWith('.');
   const { backups } = await surveyFiles(

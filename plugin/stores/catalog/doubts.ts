@@ -1,5 +1,6 @@
-/** Finds the cases in which only a person can say which backup `latest` should be. Pure. */
+/** Finds the cases in which only a person can say which backup is the latest, and decides what follows from them. */
 import { advise, refusalFailure, type Failure, nothingTouched } from '../../../core/base/errors/failure.ts';
+import { userCommand } from '../../../core/base/text/shell.ts';
 import { isAnswered, setAsideId, shrinkId } from '../../../core/data/snapshot/answers.ts';
 import { isQuorumConfirmed } from '../../../core/data/snapshot/confirmed.ts';
 import {
@@ -25,24 +26,62 @@ import {
   type SnapshotManifest,
   type NamedBackup,
 } from '../../../core/data/snapshot/manifest.ts';
+import type { Dialog } from '../../report/terminal.ts';
 import type { ClusterSelector } from './catalog.ts';
 import { isEndpointSave } from './trust.ts';
 
 const chooseByNameAdvice = advise`instead of latest, use a snapshot name from this list: $ kubectl etcd snapshot list STORE --all-clusters`;
 const maxListed = 10;
 
+export interface DoubtOptions {
+  /** Set if the snapshot will replace data. */
+  readonly isForRestore?: boolean | undefined;
+  readonly terminal: Pick<Dialog, 'note' | 'doubt'>;
+}
+
+/** Something that we passed over when we chose a backup. */
+export interface Caveat {
+  readonly text: string;
+  /** False if it can't be a later backup of the same cluster. */
+  readonly isDoubt: boolean;
+}
+
+/**
+ * Handles the reasons why a backup that we chose, from a store, folder or archive, may not be the newest. A command that
+ * only reads goes on, but can't exit with 0.
+ * @throws {Failure} `which-latest`, exit code 5, for a restore. Naming the backup needs no cluster, and settles them all.
+ */
+export function doubtChoiceOf(
+  { name, url }: { readonly name: string; readonly url?: string },
+  doubts: readonly string[],
+  { isForRestore = false, terminal }: DoubtOptions,
+): void {
+  const listed =
+    doubts.length > maxListed ? [...doubts.slice(0, maxListed), `and ${doubts.length - maxListed} more`] : doubts;
+  if (isForRestore && doubts.length > 0) {
+    const urlText = url === undefined ? '' : `, or ${userCommand`${url}`}`;
+    throw refusalFailure({
+      reason: 'which-latest',
+      what: `${name} may not be the newest backup`,
+      why: listed.join('\n'),
+      next: advise`${nothingTouched}; name the backup that you mean; the newest usable one is ${userCommand`${name}`}${urlText}`,
+    });
+  }
+  for (const text of listed) terminal.doubt(text);
+}
+
 /**
  * Chooses the line of backups (successive histories) that `latest` refers to, if no agent can say which backups the
  * cluster wrote.
  * @param options.isSigned whether all of the backups are known to be signed by one installation.
  * @param options.isEarlyEnough false for the backups after the time that the user has asked for.
- * @returns the line's backups, and a warning for each recent line that is passed over.
+ * @returns the line's backups, and a caveat for each recent line that is passed over.
  * @throws {Failure} `whose-latest` if several lines are live.
  */
 export function onlyLiveLine<Entry extends ListedBackup>(
   backups: readonly Entry[],
   options: { readonly isSigned: boolean; readonly isEarlyEnough: (backup: Entry) => boolean },
-): { readonly backups: readonly Entry[]; readonly warnings: readonly string[] } {
+): { readonly backups: readonly Entry[]; readonly caveats: readonly Caveat[] } {
   const currentLines = readLines(backups, options);
   const clusters = currentLines.live.map(({ head }) => head.manifest.cluster);
   const matchesAllClusters = (other: ClusterIdentity) => clusters.every((cluster) => isSameCluster(cluster, other));
@@ -63,10 +102,10 @@ export function onlyLiveLine<Entry extends ListedBackup>(
           options,
         );
   const [chosenLine] = liveLines;
-  if (chosenLine === undefined) return { backups: [], warnings: [] };
+  if (chosenLine === undefined) return { backups: [], caveats: [] };
   if (liveLines.length === 1) {
     const passedOver = recentlyReplaced(all, chosenLine).slice(0, maxListed);
-    return { backups: chosenLine.backups, warnings: passedOver.map((line) => passedOverWarning(line, chosenLine)) };
+    return { backups: chosenLine.backups, caveats: passedOver.map((line) => describePassedOver(line, chosenLine)) };
   }
   throw refusalFailure({
     reason: 'whose-latest',
@@ -78,15 +117,17 @@ export function onlyLiveLine<Entry extends ListedBackup>(
   });
 }
 
-function passedOverWarning({ head }: Line<ListedBackup>, chosenLine: Line<ListedBackup>): string {
+/** A line with the same name, members and cluster ID is the same etcd, before its agents were reinstalled. */
+function describePassedOver({ head }: Line<ListedBackup>, chosenLine: Line<ListedBackup>): Caveat {
   const { cluster, members } = chosenLine.head.manifest;
   const differences = describeDifferences(head.manifest, { ...cluster, members: members.map(({ name }) => name) });
-  return [
-    `warning: latest passes over the recent backups of an earlier installation or another copy of the cluster`,
+  const text = [
+    `latest passes over the recent backups of an earlier installation or another copy of the cluster`,
     `  the last one is ${describeBackup(head)}`,
     ...(differences.length === 0 ? [] : [`  it has ${differences.join('; ')}`]),
     '  if you want that backup, give its name instead of latest',
   ].join('\n');
+  return { text, isDoubt: differences.length > 0 };
 }
 
 export interface Doubt {

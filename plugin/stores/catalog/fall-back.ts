@@ -7,7 +7,8 @@ import type { UnreadableChainFileFailure } from '../../../core/backups/unpack/un
 import type { StoreConnections } from '../store-connections.ts';
 import type { CatalogEntry } from '../store-connection.ts';
 import type { Catalog } from './catalog.ts';
-import { brokenBackupsBetween, latestSnapshotOf } from './latest.ts';
+import { latestSnapshotOf } from './latest.ts';
+import { brokenBackupsBetween } from './skipped.ts';
 import { readCatalog } from './stored-snapshot.ts';
 import type { SignatureChecker } from './trust.ts';
 

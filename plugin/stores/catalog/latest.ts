@@ -11,14 +11,19 @@ import {
 } from '../../../core/data/snapshot/lineage.ts';
 import { maxRecentMs, sharesOrigin, takenMs } from '../../../core/data/snapshot/lines.ts';
 import { isSameCluster, type SnapshotManifest } from '../../../core/data/snapshot/manifest.ts';
-import { sanitizeClusterName, parseBackupFileName } from '../../../core/data/snapshot/store-names.ts';
 import { snapshotTimestampMs } from '../../../core/data/snapshot/taken-at.ts';
-import { isCompanionFile, isNamedLikeSnapshot } from '../../../core/backups/survey/names.ts';
-import type { Terminal } from '../../report/terminal.ts';
 import type { Catalog, StoredBackupChainFile, StoredSnapshot, ClusterSelector } from './catalog.ts';
-import { onlyLiveLine, doubtAbout, whichLatestRefusal } from './doubts.ts';
+import { onlyLiveLine, doubtAbout, whichLatestRefusal, type Caveat, type DoubtOptions } from './doubts.ts';
 import { withHiddenVersionsAdvice } from './hidden-versions.ts';
 import { createBackupChainLookup } from './links.ts';
+import {
+  brokenBackupsBetween,
+  describeSkipped,
+  describeUnlistedNodes,
+  foreignBackupsBetween,
+  reportCaveats,
+  type SkippedBackup,
+} from './skipped.ts';
 import { isEndpointSave, type SignatureChecker, type SignatureVerdict } from './trust.ts';
 import { mayUseEndpointSaves, whyNotCounted } from './counted.ts';
 
@@ -28,11 +33,10 @@ export interface LatestOptions {
   readonly differentCluster?: string | undefined;
   /** Ignore snapshots taken after this time. */
   readonly beforeMs?: number;
-  /**
-   * If true, a doubtful choice is refused instead of causing a warning. This doesn't apply with `beforeMs`, because the
-   * user has then chosen the time explicitly.
-   */
+  /** If true, a doubtful choice is refused. */
   readonly isForRestore?: boolean | undefined;
+  /** Nodes that are gone for good, so that the backups on their disks don't matter. */
+  readonly deadNodes?: readonly string[] | undefined;
   /** Set if `doctor`, rather than the user, asked for `latest`. */
   readonly isAutomatic?: boolean | undefined;
   /** If true, and this installation has no backup, accepts a backup signed by another installation. */
@@ -44,14 +48,7 @@ export interface LatestOptions {
   readonly trust: SignatureChecker;
 }
 
-interface ChoiceOptions extends LatestOptions {
-  readonly terminal: Pick<Terminal, 'note' | 'doubt'>;
-}
-
-interface SkippedBackup {
-  readonly name: string;
-  readonly why: string;
-}
+type ChoiceOptions = LatestOptions & DoubtOptions;
 
 interface Candidate extends StoredBackupChainFile {
   readonly modifiedAt: string;
@@ -61,30 +58,39 @@ interface Candidate extends StoredBackupChainFile {
  * Picks the newest verified snapshot in the cluster's history, by the order of that history rather than by timestamps.
  * If this installation's CA is known, the snapshot must also be signed by that CA; otherwise anyone with write access
  * to the store could plant a newer one marked as verified. Skips a snapshot of a cut-off member if another snapshot
- * holds more data. Warns about each newer snapshot that is skipped, since the user loses its data.
+ * holds more data. Each newer snapshot that is skipped is a doubt (see `doubtChoiceOf`), since the user loses its data.
  * @throws {Failure} `no-verified-snapshot`, `whose-latest`, `which-latest`; exit code 5.
  */
 export function latestSnapshotOf(catalog: Catalog, givenOptions: ChoiceOptions): StoredSnapshot {
   const acceptsEndpointSaves = mayUseEndpointSaves(catalog, givenOptions);
   const options = { ...givenOptions, trust: { ...givenOptions.trust, acceptsEndpointSaves } };
-  const { entries, failuresByNode } = catalog;
-  const { beforeMs = Infinity, terminal } = options;
+  const { entries } = catalog;
+  const { beforeMs = Infinity } = options;
   const ranking = rankSnapshots(catalog, options);
-  const skipped: SkippedBackup[] = [];
+  const skipped: (SkippedBackup & { readonly backup: Candidate })[] = [];
   for (const candidate of ranking.candidates) {
     const skipReason = ranking.whyChainUnusable(candidate) ?? ranking.whySuperseded(candidate);
     const links = ranking.linksOf(candidate);
     if (skipReason !== undefined || 'why' in links) {
-      skipped.push({ name: candidate.name, why: skipReason ?? '' });
+      skipped.push({ name: candidate.name, why: skipReason ?? '', backup: candidate });
       continue;
     }
-    checkForDoubts(candidate, links, ranking, options);
-    for (const warning of ranking.lineWarnings) terminal.note(warning);
-    for (const [node, { what }] of failuresByNode) terminal.note(`warning: ${node} may have a newer snapshot: ${what}`);
-    const brokenBackups = brokenBackupsBetween(candidate.timeMs, beforeMs, entries, ranking.cluster);
-    const foreignBackups = foreignBackupsBetween(candidate.timeMs, beforeMs, entries);
-    warnOfSkipped([...skipped, ...brokenBackups, ...foreignBackups], ranking.storeName, terminal);
     const { store, name, manifest } = candidate;
+    // `latest@TIME` with a backup's own time is as good as its name, which several nodes may have used.
+    if (Date.parse(manifest.time) !== beforeMs) {
+      checkForDoubts(candidate, links, ranking, options);
+      const unusable = [
+        ...skipped.map((other) => ({ ...other, isDoubt: !ranking.isIrrelevant(other.backup, candidate) })),
+        ...brokenBackupsBetween(candidate.timeMs, beforeMs, entries, ranking.cluster),
+        ...foreignBackupsBetween(candidate.timeMs, beforeMs, entries),
+      ];
+      const caveats = [
+        ...ranking.lineCaveats,
+        ...describeUnlistedNodes(catalog, options.deadNodes),
+        ...unusable.map(describeSkipped),
+      ];
+      reportCaveats(candidate, caveats, options);
+    }
     return {
       store,
       name,
@@ -115,7 +121,7 @@ function rankSnapshots({ entries, storeName = 'STORE', storeUrl }: Catalog, opti
     exclusionReasons.has(manifest)
       ? exclusionReasons.get(manifest)
       : { kind: 'other-cluster', why: `it is from another cluster, ${manifest.cluster.name}` };
-  const lineWarnings: string[] = [];
+  const lineCaveats: Caveat[] = [];
   if (cluster?.history === undefined) {
     const trustedSnapshots = clusterSnapshots.filter((snapshot) => whyExcluded(snapshot) === undefined);
     const lateSnapshots = new Set(
@@ -125,7 +131,7 @@ function rankSnapshots({ entries, storeName = 'STORE', storeUrl }: Catalog, opti
       isSigned: trust.isKnown,
       isEarlyEnough: (candidate) => !lateSnapshots.has(candidate),
     });
-    lineWarnings.push(...liveLine.warnings);
+    lineCaveats.push(...liveLine.caveats);
     const liveLineBackups = new Set(liveLine.backups);
     for (const snapshot of trustedSnapshots) {
       if (!liveLineBackups.has(snapshot) && !lateSnapshots.has(snapshot)) {
@@ -160,14 +166,19 @@ function rankSnapshots({ entries, storeName = 'STORE', storeUrl }: Catalog, opti
       ? 'its member was cut off, and another snapshot has more data'
       : undefined;
   const isForeign = ({ manifest }: Candidate) => trust.check(manifest).verdict === 'foreign';
+  // These have no later data of this cluster than `chosen`. `doubtAbout` finds the backups that only seem to be a clone's.
+  const isIrrelevant = (skipped: Candidate, chosen: Candidate) =>
+    whyExcluded(skipped)?.kind === 'clone' ||
+    (isForeign(skipped) && skipped.manifest.cluster.name !== chosen.manifest.cluster.name) ||
+    whySuperseded(skipped) !== undefined;
   const snapshotLists = { snapshots, clusterSnapshots, eligible, datedSnapshots, candidates };
-  const checks = { linksOf, whyExcluded, whyChainUnusable, whySuperseded, isForeign };
-  return { storeName, storeUrl, cluster, trust, lineWarnings, ...snapshotLists, ...checks };
+  const checks = { linksOf, whyExcluded, whyChainUnusable, whySuperseded, isForeign, isIrrelevant };
+  return { storeName, storeUrl, cluster, trust, lineCaveats, ...snapshotLists, ...checks };
 }
 
 /**
- * Warns if the user may want a different backup than `candidate`.
- * @throws {Failure} `which-latest`: most restores are refused instead of getting the warning.
+ * Reports a doubt if the user may want a different backup than `candidate`.
+ * @throws {Failure} `which-latest`, for a restore.
  */
 function checkForDoubts(
   candidate: Ranking['candidates'][number],
@@ -175,7 +186,7 @@ function checkForDoubts(
   { storeName, cluster, trust, candidates, eligible, whyExcluded, isForeign }: Ranking,
   options: ChoiceOptions,
 ): void {
-  const { beforeMs = Infinity, isForRestore = false, terminal } = options;
+  const { isForRestore = false, terminal } = options;
   if (isForRestore && trust.mayBeOutdated === true) {
     const newerForeignBackup = candidates
       .slice(0, candidates.indexOf(candidate))
@@ -184,12 +195,11 @@ function checkForDoubts(
   }
   const cloneBackups = candidates.filter((candidate) => whyExcluded(candidate)?.kind === 'clone');
   const doubt = doubtAbout(links, { ownBackups: eligible, copies: cloneBackups, cluster });
-  const isRefused =
-    isForRestore && beforeMs === Infinity && (doubt?.mayBeIntended !== true || options.isAutomatic === true);
-  if (doubt !== undefined && isRefused) throw whichLatestRefusal(candidate, doubt, storeName);
-  if (doubt !== undefined) {
-    terminal.note(`warning: ${candidate.name} may not be the backup that you want: ${doubt.why}`);
-  }
+  if (doubt === undefined) return;
+  const text = `${candidate.name} may not be the backup that you want: ${doubt.why}`;
+  if (doubt.mayBeIntended === true && options.isAutomatic !== true) terminal.note(text);
+  else if (isForRestore) throw whichLatestRefusal(candidate, doubt, storeName);
+  else terminal.doubt(text);
 }
 
 /**
@@ -214,9 +224,7 @@ function latestOfEarlierInstallation(
     cluster: cluster && { ...cluster, history: undefined },
     trust: acceptsForeignSignature ? withForeignUnchecked(trust) : trust,
   });
-  options.terminal.note(
-    `warning: this cluster's agents did not write ${backup.name}; an earlier installation may have`,
-  );
+  options.terminal.note(`This cluster's agents did not write ${backup.name}; an earlier installation may have`);
   return backup;
 }
 
@@ -418,53 +426,4 @@ export function isFromCopy(manifest: SnapshotManifest, cluster: ClusterSelector,
     belongsToCluster(manifest, cluster) &&
     whyNotCounted(manifest, cluster, trust)?.kind === 'clone'
   );
-}
-
-/**
- * Broken entries (unfinished, damaged, or without a manifest) whose names indicate a snapshot of this cluster taken
- * between the two times.
- */
-export function brokenBackupsBetween(
-  afterMs: number,
-  beforeMs: number,
-  entries: Catalog['entries'],
-  cluster: ClusterSelector,
-): SkippedBackup[] {
-  return entries.flatMap(({ entry }) => {
-    const parsedName = entry.kind === 'incomplete' ? parseBackupFileName(entry.name) : undefined;
-    if (entry.kind !== 'incomplete' || parsedName === undefined) return [];
-    if (parsedName.time.getTime() <= afterMs || parsedName.time.getTime() > beforeMs) return [];
-    const isFromOtherCluster =
-      cluster !== undefined && !parsedName.cluster.startsWith(sanitizeClusterName(cluster.name));
-    return isFromOtherCluster ? [] : [{ name: entry.name, why: entry.why }];
-  });
-}
-
-/** Other tools' backups that were stored between the two times. */
-function foreignBackupsBetween(afterMs: number, beforeMs: number, entries: Catalog['entries']) {
-  return entries.flatMap(({ entry: { kind, name, modifiedAt = '' } }) => {
-    const isBackup = kind === 'foreign' && isNamedLikeSnapshot(name) && !isCompanionFile(name);
-    const storedMs = Date.parse(modifiedAt);
-    return isBackup && storedMs > afterMs && storedMs <= beforeMs
-      ? { name, why: 'another tool wrote it, so it is not signed' }
-      : [];
-  });
-}
-
-const maxWarnings = 5;
-
-function warnOfSkipped(
-  skipped: readonly SkippedBackup[],
-  storeName: string,
-  terminal: Pick<Terminal, 'note' | 'doubt'>,
-): void {
-  for (const { name, why } of skipped.slice(0, maxWarnings)) {
-    terminal.note(`warning: skipping ${name}, which is newer: ${why}`);
-  }
-  const omittedCount = skipped.length - maxWarnings;
-  if (omittedCount > 0) {
-    terminal.note(
-      advise`warning: skipping ${omittedCount} more; to see them: $ kubectl etcd snapshot list ${storeName}`,
-    );
-  }
 }

@@ -64,6 +64,8 @@ export async function readCatalog(
   createStopPredicate?: () => (entries: Catalog['entries']) => boolean,
 ): Promise<Catalog> {
   const failuresByNode = new Map<string, Failure>();
+  // If a node doesn't answer, its backups in the other nodes' listings show that they share a volume.
+  const minEntries = stores.all.length > 1 ? 32 : 0;
   const existingStores = new Set<StoreConnection>();
   const entriesPerStore = await Promise.all(
     stores.all.map(async (store) => {
@@ -72,7 +74,7 @@ export async function readCatalog(
         const shouldStop = createStopPredicate?.();
         for await (const entry of store.list(signal)) {
           entries.push({ store, entry });
-          if (shouldStop?.(entries) === true) break;
+          if (shouldStop?.(entries) === true && entries.length >= minEntries) break;
         }
         if (entries.length > 0 || (await store.exists(signal))) existingStores.add(store);
         return entries;
@@ -125,7 +127,7 @@ export async function findStoredSnapshot(
     terminal,
     signal,
     ...options
-  }: Pick<LatestOptions, 'differentCluster' | 'isForRestore' | 'isAutomatic' | 'allowsForeign'> & {
+  }: Pick<LatestOptions, 'differentCluster' | 'isForRestore' | 'isAutomatic' | 'allowsForeign' | 'deadNodes'> & {
     readonly cluster: () => Promise<ClusterSelector>;
     readonly trust: SignatureChecker;
     readonly terminal: Pick<Terminal, 'note' | 'doubt'>;
@@ -140,17 +142,24 @@ export async function findStoredSnapshot(
       terminal,
     });
   }
-  for (const store of stores.all) {
-    const manifest = await readManifestIfExists(store, name, signal);
-    if (manifest?.increment !== undefined) return findBackupWithChain(await readCatalog(stores, signal), name);
-    if (manifest !== undefined) return { store, name, manifest };
+  // A node that is down must not hide the backup that another node has.
+  const manifests = await Promise.all(
+    stores.all.map((store) => catchFailure(readManifestIfExists(store, name, signal))),
+  );
+  signal.throwIfAborted();
+  for (const [index, store] of stores.all.entries()) {
+    const manifest = manifests[index];
+    if (manifest === undefined || manifest instanceof Failure) continue;
+    if (manifest.increment !== undefined) return findBackupWithChain(await readCatalog(stores, signal), name);
+    return { store, name, manifest };
   }
   // Files written by other tools have no manifest.
-  for (const store of stores.all) {
+  for (const store of stores.all.filter((_, index) => manifests[index] === undefined)) {
     for await (const entry of store.list(signal)) {
       if (entry.name === name) return { store, name, manifest: undefined, storedAt: entry.modifiedAt };
     }
   }
+  for (const failure of manifests) if (failure instanceof Failure) throw failure;
   const url = stores.all[0]?.url;
   const listAdvice = advise`list the snapshots: $ kubectl etcd snapshot list ${stores.name ?? 'STORE'}`;
   const isCurrentFolder = !stores.isDefined && url === `file://${process.cwd()}`;
@@ -159,6 +168,15 @@ export async function findStoredSnapshot(
     what: `${name} is not in ${url ?? 'the store'}`,
     next: isCurrentFolder ? storeFlagAdvice : withHiddenVersionsAdvice(listAdvice, url),
   });
+}
+
+/** Whether agents write to the store, so that each backup in it should have a signed manifest. */
+export async function isSignedStore(stores: StoreConnections, signal: AbortSignal): Promise<boolean> {
+  if (stores.isDefined) return true;
+  const isSigned = ({ entry }: Catalog['entries'][number]) =>
+    entry.kind === 'snapshot' && entry.manifest.signature !== undefined;
+  const { entries } = await readCatalog(stores, signal, () => (listed) => listed.slice(-1).some(isSigned));
+  return entries.some(isSigned);
 }
 
 async function readManifestIfExists(

@@ -149,8 +149,26 @@ export function enforceSnapshotSignature(
 ): SignatureVerdict['verdict'] {
   const signature = options.trust.check(manifest);
   const warning = enforceSignatureVerdict(name, signature, options.trust.isKnown ? options.rejectedVerdicts : []);
-  if (warning !== undefined) options.terminal.note(`warning: ${warning}`);
+  if (warning === undefined) return signature.verdict;
+  // Reading such a snapshot is allowed, but only the user can vouch for it.
+  const isDoubtful = signature.verdict === 'revoked' && options.rejectedVerdicts.length > 0;
+  if (isDoubtful) options.terminal.doubt(warning);
+  else options.terminal.note(`warning: ${warning}`);
   return signature.verdict;
+}
+
+/**
+ * Treats a file without a manifest like an unsigned one, for a store whose backups are signed. Otherwise deleting the
+ * manifest would get a replaced file accepted.
+ * @throws {Failure} `manifest-unsigned`, exit code 5.
+ */
+export function enforceMissingManifest(
+  name: string,
+  trust: SignatureChecker,
+  rejectedVerdicts: SignatureVerdictsToReject,
+): void {
+  const unsigned = { verdict: 'unsigned', by: null, why: null } as const;
+  enforceSignatureVerdict(`${name} has no manifest, so it`, unsigned, trust.isKnown ? rejectedVerdicts : []);
 }
 
 /**

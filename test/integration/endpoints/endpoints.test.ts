@@ -1,7 +1,9 @@
 /** The built plugin with nothing but etcd's endpoints: no root, no kubeconfig and no agent. @timed */
 import { execFileSync } from 'node:child_process';
 import { chmodSync, existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { connect, createServer } from 'node:net';
 import { join } from 'node:path';
+import { pipeline } from 'node:stream';
 import { afterAll, beforeAll, beforeEach, describe, expect, jest, test } from '@jest/globals';
 import { generateIdentity, identityToRecipient } from 'age-encryption';
 import { MemberClient } from '../../../core/cluster/etcd/member-client.ts';
@@ -11,6 +13,7 @@ import { directoryOfEtcd } from '../../lab/etcd-packages.ts';
 import { makeEtcdPki } from '../../support/local/etcd-pki.ts';
 import { freePort } from '../../support/local/free-ports.ts';
 import { startLocalCluster, type LocalCluster, type LocalOptions } from '../../support/local/local-cluster.ts';
+import { listenLocally } from '../../support/local/listen-locally.ts';
 import { runPlugin } from '../../support/local/run-plugin.ts';
 import { testAll } from '../../support/local/tier.ts';
 import { expectInTime } from '../../support/local/time-limits.ts';
@@ -215,7 +218,12 @@ test('a given member that is down degrades the status, and stops a defragmentati
     await trio.killEtcd('n2');
     const status = await statusOf(`--endpoints ${urlOf('n1')} ${tls}`);
     expect(status.health).not.toMatch(/healthy|quorum-lost/);
-    expect(await succeed(`etcdctl snapshot save b.db ${flags}`)).toContain('could not confirm');
+    for (const line of ['snapshot save b.db', 'get /colour -o raw']) {
+      expect(await run(`etcdctl ${line} ${flags}`)).toMatchObject({
+        code: 3,
+        stderr: expect.stringContaining('could not confirm'),
+      });
+    }
     const read = `etcdctl get /colour --print-value-only ${flags}`;
     expect(await run(read)).toMatchObject({ code: 1, stdout: '', stderr: expect.stringContaining('--consistency s') });
     expect(await run(`${read} --consistency s`)).toMatchObject({ code: 0, stdout: 'blue\n' });
@@ -359,11 +367,19 @@ test('agents restore and prune what was saved this way, and say what they could 
   expect(snapshots()).toEqual([newest]);
 
   const withAgents = (line: string) => runPlugin(line.split(' '), { environment: cluster.environment, cwd });
-  const environment = { ...cluster.environment, ETCDCTL_ENDPOINTS: plainUrl(), ETCDCTL_USER: 'a:b' };
-  expect(await runPlugin(['get', '/state', '--print-value-only'], { environment })).toMatchObject({
-    stdout: 'third\n',
-    stderr: 'warning: ignoring ETCDCTL_ENDPOINTS, ETCDCTL_USER; using the cluster local\n',
+  const withVariable = (url: string, line = 'get /state --print-value-only') =>
+    runPlugin(line.split(' '), { environment: { ...cluster.environment, ETCDCTL_ENDPOINTS: url } });
+  const refusal = { code: 2, stdout: '', stderr: expect.stringMatching(/unset ETCDCTL_ENDPOINTS[^]*--endpoints/) };
+  expect(await withVariable(plainUrl())).toMatchObject(refusal);
+  expect(await withVariable(member.clientUrl)).toMatchObject({ code: 0, stdout: 'third\n', stderr: '' });
+  await using tunnel = createServer((socket) => {
+    pipeline(socket, connect(Number(new URL(member.clientUrl).port), '127.0.0.1'), socket, () => undefined);
   });
+  expect(await withVariable(`127.0.0.1:${await listenLocally(tunnel)}`)).toMatchObject({ code: 0, stderr: '' });
+  await cluster.killEtcd('n1');
+  expect(await withVariable(member.clientUrl, 'status')).toMatchObject({ code: 4 });
+  await cluster.launchEtcd('n1');
+  await cluster.untilEtcdHealthy('n1');
   const restore = 'restore latest --store ./store --identity key.txt';
   const restored = await withAgents(`${restore} --yes --cluster-name local`);
   expect(restored).toMatchObject({ code: 0, stderr: expect.stringContaining(`${newest} is not signed`) });

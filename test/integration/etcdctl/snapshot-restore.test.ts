@@ -35,6 +35,7 @@ beforeAll(async () => {
   const etcdctl = `etcdctl --endpoints=${members[0]?.clientUrl}`;
   await real(`${etcdctl} put colour needle-blue && ${etcdctl} snapshot save snapshot.db
     for i in $(seq 12); do head -c 1000000 /dev/zero | ${etcdctl} put large$i; done; ${etcdctl} snapshot save large.db
+    ${etcdctl} put /registry/namespaces/kube-system {} && ${etcdctl} snapshot save kubernetes.db
     ${etcdctl} put last write`);
   await outputOf(`${etcdctl} snapshot save replaced.db`, { tools: undefined, cwd });
   cpSync(join(work, 'snapshot.db'), join(work, 'replaced.db'));
@@ -83,6 +84,16 @@ test('real etcds form one cluster from three restored directories, with the IDs 
   expect(mine.kvs).toEqual(theirs.kvs);
   expect(mine.kvs).toMatchObject([{ mod_revision: 2 }, { mod_revision: 1003 }]);
   expect(mine.said).toContain(`m1.etcd: revision 1002, member m1 (${mine.ids[1]}), cluster ${mine.ids[0]}\n`);
+});
+
+test.each([
+  ['', 1_000_000_015],
+  ['--bump-revision 0', 15],
+])('a snapshot of Kubernetes that is restored with "%s" starts at revision %d', async (flag, revision) => {
+  expect(await ours(`etcdutl snapshot restore ${work}/kubernetes.db --data-dir data ${flag}`)).toMatchObject({
+    code: 0,
+  });
+  expect(await real('etcdutl snapshot status data/member/snap/db -w json')).toContain(`"revision":${revision},`);
 });
 
 test('restores an encrypted increment that is named by its path, with the log in a directory of its own', async () => {
@@ -141,9 +152,9 @@ test.each([
   expect(readFileSync(join(cwd, 'used/file'), 'utf8')).toBe('mine\n');
 });
 
-test('a stale manifest causes a warning, and is otherwise ignored', async () => {
+test('a stale manifest is mentioned, and otherwise ignored', async () => {
   const file = `${work}/replaced.db`;
-  const stderr = `warning: ignoring the stale ${file}.json, which describes another snapshot\n`;
+  const stderr = `ignoring the stale ${file}.json, which describes another snapshot\n`;
   const withWarning = async (words: string) => {
     const ran = await ours(`etcdutl snapshot ${words}`);
     expect(ran).toMatchObject({ code: 0, stderr });
@@ -164,8 +175,8 @@ test("applies the log of a member's own database", async () => {
   cpSync(join(work, 'unsummed.db'), join(cwd, 'stale/member/snap/db'));
   execFileSync('chmod', ['-R', 'a+rX', join(cwd, 'stale')]);
   const ran = await ours('etcdutl snapshot restore stale/member/snap/db --data-dir data --skip-hash-check');
-  expect(ran).toMatchObject({ code: 0, stdout: expect.stringContaining('revision 15,') });
-  expect(await real('etcdutl snapshot status data/member/snap/db -w json')).toContain('"revision":15,');
+  expect(ran).toMatchObject({ code: 0, stdout: expect.stringContaining('revision 16,') });
+  expect(await real('etcdutl snapshot status data/member/snap/db -w json')).toContain('"revision":16,');
 });
 
 test.each(['unsummed.db', 'altered.db'])('--skip-hash-check accepts %s', async (file) => {

@@ -66,13 +66,13 @@ test("a cluster picks its own backup, not its clone's; without a cluster, the us
   expect(await latest(backups, 'no cluster')).toEqual(['whose-latest', expect.stringMatching(/theirs 2 [^]*ours /)]);
 });
 
-test('without a cluster, latest names a recent line that it passes over, until that line is old or answered', async () => {
+test('without a cluster, a restore asks about the recent backups of another etcd, until they are old or answered', async () => {
   const [production, staging] = [new WritingCluster(), new WritingCluster()];
   const withId = (etcdClusterId: string) => ({ cluster: { ...prod, etcdClusterId } });
   const theirs = production.backUp('production', 0, withId('ab'));
   const backups = [theirs, staging.backUp('staging 1', 1, withId('cd'))];
   expect(await latest(backups, 'no cluster')).toEqual([
-    'staging 1',
+    'which-latest',
     expect.stringMatching(/passes over[^]*production [^]*the etcd cluster ID ab instead of cd/),
   ]);
   const answered = staging.clone();
@@ -283,5 +283,8 @@ test('asks the user if newer backups have a different CA from the expired access
   const expired = { trust: { ...ofFile, mayBeOutdated: true } };
   expect(await latest([old, fresh], 'no cluster', expired)).toEqual(['which-latest', containing('fresh is newer')]);
   expect(await latest([old], 'no cluster', expired)).toEqual(['old']);
-  expect((await latest([old, fresh], 'no cluster', { trust: ofFile }))[0]).toBe('old');
+  expect(await latest([old, fresh], 'no cluster', { trust: ofFile })).toEqual([
+    'which-latest',
+    containing('skipping fresh, which is newer: it is signed by another installation'),
+  ]);
 });

@@ -156,7 +156,7 @@ describe('resolving "latest"', () => {
     };
     const notes: string[] = [];
     const terminal = {
-      note: (text: string) => void notes.push(text),
+      note: (text: Message) => void notes.push(String(text)),
       doubt: (text: Message) => void notes.push(`warning: ${String(text)}`),
     };
     expect(latestSnapshotOf(catalog, { cluster: prod, trust, terminal })).toMatchObject({ name: '11:00' });
@@ -164,9 +164,9 @@ describe('resolving "latest"', () => {
       'warning: cp2 may have a newer snapshot: the agent does not answer',
       'warning: skipping 14:00, which is newer: it is not signed',
       'warning: skipping 13:00, which is newer: it is not verified',
-      'warning: skipping 12:00, which is newer: its member was cut off, and another snapshot has more data',
       'warning: skipping prod-eu1-20261120T150000Z.db.zst, which is newer: it has no manifest',
       'warning: skipping prod-eu1-nightly-20261120T160000Z.db.zst, which is newer: it has no manifest',
+      'skipping 12:00, which is newer: its member was cut off, and another snapshot has more data',
     ]);
   });
 });
@@ -188,7 +188,7 @@ describe('increments', () => {
   const latest = (entries: Catalog['entries'], beforeMs = Infinity) => {
     const notes: string[] = [];
     const terminal = {
-      note: (line: string) => void notes.push(line),
+      note: (line: Message) => void notes.push(String(line)),
       doubt: (text: Message) => void notes.push(`warning: ${String(text)}`),
     };
     const found = latestSnapshotOf(catalogOf(...entries), { cluster: prod, beforeMs, trust, terminal });
@@ -288,7 +288,7 @@ describe('manifest signatures', () => {
     const admitted = (isKnown: boolean, rejectedVerdicts: SignatureVerdictsToReject) => {
       const notes: string[] = [];
       const terminal = {
-        note: (text: string) => void notes.push(text),
+        note: (text: Message) => void notes.push(String(text)),
         doubt: (text: Message) => void notes.push(`warning: ${String(text)}`),
       };
       const check = () => ({ verdict: 'unsigned', by: null, why: null }) as const;

@@ -9,7 +9,11 @@ import { Progress } from '../../../plugin/report/progress.ts';
 import type { Terminal } from '../../../plugin/report/terminal.ts';
 import { openFolder, openPath } from '../../../plugin/snapshot-source/choose/from-path.ts';
 import { findLatestForeign } from '../../../plugin/snapshot-source/local-snapshot.ts';
-import type { LocalSnapshot, SnapshotOpenOptions } from '../../../plugin/snapshot-source/open-options.ts';
+import {
+  withCaveats,
+  type LocalSnapshot,
+  type SnapshotOpenOptions,
+} from '../../../plugin/snapshot-source/open-options.ts';
 import { DirectStore, StoreConnections } from '../../../plugin/stores/store-connections.ts';
 import { zipOf } from '../../core/base/files/archive/zip-of.ts';
 import { flipped } from '../../core/data/snapshot/fixtures/fixtures.ts';
@@ -69,7 +73,12 @@ async function chosen(
 ) {
   const said: string[] = [];
   const note = (text: string) => void said.push(text);
-  const terminal = { note, showLive: () => undefined } as unknown as Terminal;
+  const doubts: string[] = [];
+  const doubtChoice = (text: string) => {
+    doubts.push(text);
+    note(text);
+  };
+  const terminal = { note, doubt: note, showLive: () => undefined } as unknown as Terminal;
   using progress = new Progress(terminal, '');
   const flags = cluster === undefined ? {} : { differentCluster: cluster };
   await using localSnapshot = await open({
@@ -78,10 +87,11 @@ async function chosen(
     terminal,
     progress,
     signal: new AbortController().signal,
-    warn: note,
+    remark: note,
+    doubtChoice,
   });
   const bytes = localSnapshot && readFileSync(localSnapshot.file);
-  return { is: (history: History) => bytes?.equals(history.snapshot()), said: said.join('\n') };
+  return { is: (history: History) => bytes?.equals(history.snapshot()), said: said.join('\n'), doubts };
 }
 
 const inFolder = (files: Files) => (openOptions: SnapshotOpenOptions) => openPath(layOut(files), openOptions);
@@ -166,10 +176,12 @@ describe.each([
     ['an abandoned history', { restored, monday, ruined }, restored, /ruined, which is from a history/],
     ['a node whose clock is ahead', { monday, skewed }, skewed, new RegExp(hoursAgo(47).toISOString().slice(0, 19))],
     ['clocks that were all set back', { slowClock, tuesday }, slowClock, /Using .*slowClock/],
-  ])('chooses correctly despite %s', async (_what, files, expected, words) => {
-    const { is, said } = await chosen(place(files), uids.ours);
+  ])('chooses correctly despite %s', async (what, files, expected, words) => {
+    const { is, said, doubts } = await chosen(place(files), uids.ours);
     expect(said).toMatch(words);
     expect(is(expected)).toBe(true);
+    // Only what may hold later data is a doubt.
+    expect(doubts.length > 0).toBe(/deltas|truncated|an empty file|flipped/.test(what));
   });
 
   const emptied = tuesday.emptied().leases(5);
@@ -232,6 +244,34 @@ test('skips an unfinished file, and survives a loop of links', async () => {
   symlinkSync(folder, join(folder, 'loop'));
   const { is, said } = await chosen(inFolder({ 'a.db': monday, 'b.db.part': tuesday }));
   expect([is(monday), said]).toEqual([true, expect.stringMatching(/b\.db\.part, .*interrupted/)]);
+});
+
+test.each<[string, Files, string]>([
+  ['a damaged newer file', { 'a.db': monday, 'b.db': bytesOf(tuesday).subarray(0, 9000) }, 'a.db'],
+  ["Gardener's deltas", { 'Full-0-35-1.gz': gz(monday), 'Incr-36-60-2.gz': gz(Buffer.from('[]')) }, 'Full-0-35-1.gz'],
+  ['an unreadable file in an archive', { 'a.tar': tar({ 'a.db': monday, 'b.db': Buffer.alloc(600) }) }, 'a.tar::a.db'],
+])('a restore refuses to pass over %s, unless the backup is named', async (_what, files, name) => {
+  const restore = (path: string) =>
+    chosen((options) =>
+      withCaveats({ ...options, isForRestore: true }, (caveats) => openPath(path, { ...options, ...caveats })),
+    );
+  const given = name.includes('::') ? join(layOut(files), 'a.tar') : layOut(files);
+  const next: unknown = expect.stringContaining(join(folder, name));
+  await expect(restore(given)).rejects.toMatchObject({ reason: 'which-latest', exit: 5, next });
+  expect((await restore(join(folder, name))).is(monday)).toBe(true);
+});
+
+test('a damaged file from before the newest backup is no doubt', async () => {
+  layOut({ 'old.db': bytesOf(monday).subarray(0, 9000), 'new.db': wednesday });
+  utimesSync(join(folder, 'old.db'), hoursAgo(48), hoursAgo(48));
+  expect(await chosen(inFolder({}))).toMatchObject({ said: expect.stringContaining('old.db'), doubts: [] });
+});
+
+test('names a compressed file that is truncated', async () => {
+  const file = join(layOut({ 'cut.db.zst': zstdCompressSync(bytesOf(monday)).subarray(0, -40) }), 'cut.db.zst');
+  await expect(chosen((options) => openPath(file, options))).rejects.toMatchObject({
+    what: expect.stringContaining(file),
+  });
 });
 
 test('opens the named database of an archive, and what precedes the cut in a truncated one', async () => {

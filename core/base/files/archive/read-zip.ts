@@ -5,6 +5,7 @@ import { crc32 } from 'node:zlib';
 import { fromFdPromise } from 'yauzl';
 import { advise, Failure, messageOf } from '../../errors/failure.ts';
 import { diskCauseOf, isOutOfSpace } from '../../errors/system-errors.ts';
+import { getFreeDiskSpace } from '../free-space.ts';
 import { openUnlinkedFile } from '../unlinked-file.ts';
 import { archiveDamagedFailure, maxArchiveEntries, type TarEntry } from './read-tar.ts';
 
@@ -70,23 +71,29 @@ async function spoolToDisk(archive: AsyncIterable<Buffer>, maxBytes: number): Pr
   let file: FileHandle | undefined;
   try {
     file = await openUnlinkedFile('zip');
+    // Use at most half of the free space, because the temporary folder may be on etcd's disk.
+    const roomBytes = (await getFreeDiskSpace(tmpdir())).freeBytes / 2;
     let sizeBytes = 0;
     for await (const chunk of archive) {
       sizeBytes += chunk.length;
       if (sizeBytes > maxBytes) throw archiveDamagedFailure(`it is larger than ${maxBytes} bytes`);
+      if (sizeBytes > roomBytes) throw noRoomFailure();
       for (let offset = 0; offset < chunk.length;) offset += (await file.write(chunk, offset)).bytesWritten;
     }
     return file;
   } catch (error) {
     await file?.close();
-    if (!isOutOfSpace(diskCauseOf(error))) throw error;
-    throw new Failure({
-      reason: 'disk-full',
-      what: `not enough space for the archive in ${tmpdir()}`,
-      next: 'free up space there, or choose another directory with TMPDIR=DIR before the command',
-      cause: error,
-    });
+    throw isOutOfSpace(diskCauseOf(error)) ? noRoomFailure(error) : error;
   }
+}
+
+function noRoomFailure(cause?: unknown): Failure {
+  return new Failure({
+    reason: 'disk-full',
+    what: `not enough space for the archive in ${tmpdir()}`,
+    next: 'free up space there, or choose another directory with TMPDIR=DIR before the command',
+    cause,
+  });
 }
 
 function passwordProtectedFailure(path: string): Failure {

@@ -67,9 +67,7 @@ export async function runOpen(options: CommandInput<OpenFlags> & { readonly snap
     const shellExitController = new AbortController();
     // If the snapshot closes first, leave our shell running. Otherwise the user might keep typing in the parent shell,
     // where kubectl uses the real cluster.
-    waitUntilClosed().catch(
-      (error: unknown) => shellExitController.signal.aborted || terminal.note(`warning: ${messageOf(error)}`),
-    );
+    waitUntilClosed().catch((error: unknown) => shellExitController.signal.aborted || terminal.doubt(messageOf(error)));
     await runShell(kubeconfigPath, context).finally(() => shellExitController.abort());
     return exitCode.done;
   }
@@ -115,7 +113,7 @@ async function runShell(kubeconfigPath: string, { environment, signal, terminal 
   const shell = environment['SHELL'] || environment['ComSpec'] || '/bin/sh';
   const flags = noStartupFileFlags.get(basename(shell));
   if (flags === undefined) {
-    terminal.note(`warning: if the startup files of ${shell} set KUBECONFIG, set it back to ${kubeconfigPath}`);
+    terminal.note(`If the startup files of ${shell} set KUBECONFIG, set it back to ${kubeconfigPath}`);
   }
   const env = {
     ...environment,

@@ -347,18 +347,23 @@ export class Judge {
   async #restoreLatest(cluster: ScheduledAgents, selector: ClusterSelector, anchors: TrustAnchors): Promise<Latest> {
     const { bucket, url, ledger, time } = this.#world;
     const stores = { all: [new DirectStore(bucket.open(url))], isDefined: true } as unknown as StoreConnections;
-    const found = await findStoredSnapshot(stores, 'latest', {
-      cluster: () => Promise.resolve(selector),
-      trust: this.#trustIn(anchors),
-      terminal: { note: () => undefined, doubt: () => undefined },
-      isForRestore: true,
-      // The plugin advises --allow-unsigned then.
-      allowsForeign: cluster === this.#world.production && this.#isNewInstallation,
-      signal: never,
-    }).catch((error: unknown) => {
-      if (error instanceof Failure) return error;
-      throw error;
-    });
+    const find = (isForRestore: boolean) =>
+      findStoredSnapshot(stores, 'latest', {
+        cluster: () => Promise.resolve(selector),
+        trust: this.#trustIn(anchors),
+        terminal: { note: () => undefined, doubt: () => undefined },
+        isForRestore,
+        // The plugin advises --allow-unsigned then.
+        allowsForeign: cluster === this.#world.production && this.#isNewInstallation,
+        signal: never,
+      }).catch((error: unknown) => {
+        if (error instanceof Failure) return error;
+        throw error;
+      });
+    const choice = await find(true);
+    // If a newer file is unusable, the refusal names the newest usable backup, and the user passes that name.
+    const found =
+      choice instanceof Failure && choice.what.endsWith('may not be the newest backup') ? await find(false) : choice;
     if (found instanceof Failure) return { wrong: `restore latest refuses: ${found.what}` };
     const { name, links = [found] } = found;
     const wrong = (why: string) => ({ name, wrong: `restore latest picks ${name}: ${why}` });

@@ -3,9 +3,11 @@ import { tmpdir } from 'node:os';
 import { gzipSync, zstdCompressSync } from 'node:zlib';
 import { beforeAll, describe, expect, test } from '@jest/globals';
 import { generateX25519Identity, identityToRecipient } from 'age-encryption';
-import { writeTar } from '../../../../core/base/files/archive/write-tar.ts';
-import { compressAndEncrypt } from '../../../../core/backups/seal/seal.ts';
-import { extractThirdPartySnapshot } from '../../../../core/backups/unpack/read-foreign.ts';
+import { encodeMetaPage } from '../../../../core/data/bbolt/meta.ts';
+import { tarHeaderOf, writeTar } from '../../../../core/base/files/archive/write-tar.ts';
+import { compressAndEncrypt, observeChunks } from '../../../../core/backups/seal/seal.ts';
+import { decryptAndDecompress } from '../../../../core/backups/seal/unseal.ts';
+import { databasesIn, extractThirdPartySnapshot } from '../../../../core/backups/unpack/read-foreign.ts';
 import { reasonOf } from '../../../support/local/failures.ts';
 import { inPieces, readAll } from '../../../support/local/pieces.ts';
 import { zipOf } from '../../base/files/archive/zip-of.ts';
@@ -98,10 +100,8 @@ describe('snapshots from other tools', () => {
       expect(await reasonOf(reading(wrong))).toBe('archive-damaged');
     }
     expect(await reasonOf(reading(zipOf(others)))).toBe('import-nothing-found');
-    const bomb = zipOf({ 'x.db': Buffer.concat([database, Buffer.alloc(30_000_000)]) });
-    const maxBytes = database.length + 1_000_000;
-    const bounded = extractThirdPartySnapshot(inPieces(bomb, 1000), { identities: [], maxBytes });
-    expect(await reasonOf(readAll(bounded.bytes))).toBe('import-too-large');
+    const bomb = zipOf({ 'x.db': Buffer.concat([database, Buffer.alloc(40_000_000)]) });
+    expect(await reasonOf(reading(bomb))).toBe('import-too-large');
     expect(readdirSync(tmpdir()).filter((name) => name.startsWith('kubectl-etcd-zip-'))).toEqual([]);
   });
 
@@ -113,10 +113,61 @@ describe('snapshots from other tools', () => {
     await expect(reading(zip)).rejects.toMatchObject({ what: 'the archive is protected by a password' });
   });
 
-  test('stops unpacking a file that exceeds the size limit', async () => {
-    const bomb = gzipSync(Buffer.alloc(3_000_000));
-    const bounded = extractThirdPartySnapshot(inPieces(bomb, 1000), { identities: [], maxBytes: 1_000_000 });
-    expect(await reasonOf(readAll(bounded.bytes))).toBe('import-too-large');
+  /** Endless zeros after `start`, so that only a refusal ends the test. */
+  async function* bombAfter(start: Buffer) {
+    yield zstdCompressSync(start);
+    const zeros = zstdCompressSync(Buffer.alloc(4 * 1024 ** 2));
+    for (;;) yield await Promise.resolve(zeros);
+  }
+  const drain = async (bytes: AsyncIterable<Buffer>) => {
+    for await (const chunk of bytes) expect(chunk.length).toBeGreaterThan(0);
+  };
+  const inTar = (start: Buffer) =>
+    Buffer.concat([tarHeaderOf({ path: 'x.db', mode: 0o600, sizeBytes: 2 ** 32, modifiedAt: new Date(0) }), start]);
+
+  test.each<[string, () => Buffer, string]>([
+    ['nothing', () => Buffer.alloc(1), 'not-a-database'],
+    ['a first page', () => database.subarray(0, 4096), 'import-too-large'],
+    ['a whole snapshot', () => database, 'import-too-large'],
+    ['a snapshot in a tar', () => inTar(database), 'import-too-large'],
+  ])('refuses endless zeros after %s', async (_, start, reason) => {
+    expect(await reasonOf(drain(extractThirdPartySnapshot(bombAfter(start()), { identities: [] }).bytes))).toBe(reason);
+  });
+
+  test("the agents' search and drills stop at the declared size too", async () => {
+    const search = async () => {
+      const options = { identities: [], onOtherFile: () => undefined };
+      for await (const { bytes } of databasesIn(bombAfter(inTar(database)), options)) await drain(bytes);
+    };
+    expect(await reasonOf(search())).toBe('import-too-large');
+    const { bytes } = decryptAndDecompress(bombAfter(database), { identities: [] });
+    expect(await reasonOf(drain(bytes))).toBe('import-too-large');
+  });
+
+  test("accepts a member's own file with the room that bbolt reserves, and one whose first page is lost", async () => {
+    const grown = Buffer.concat([database.subarray(0, -32), Buffer.alloc(16 * 1024 ** 2)]);
+    expect(await reading(zstdCompressSync(grown))).toMatchObject({ bytes: grown.length });
+    expect(await reading(zstdCompressSync(grown.fill(0, 0, 4096)))).toMatchObject({ bytes: grown.length });
+    expect(await reading(await tar({ 'snap/db': Buffer.alloc(100_000) }))).toMatchObject({ bytes: 100_000 });
+  });
+
+  test.each<[string, () => Buffer, number]>([
+    [
+      'its declared size',
+      () => encodeMetaPage({ page: 0, pageBytes: 4096, root: 3, freelist: 2, pageCount: 2 ** 20 }),
+      0,
+    ],
+    ['half of the room, if it declares no size', () => Buffer.alloc(1), 4_000_000],
+  ])('stops a database at %s', async (_, start, minBytes) => {
+    const requireRoom = (neededBytes: number) => {
+      if (neededBytes > 10_000_000) throw new Error('no room');
+    };
+    const options = { identities: [], acceptsAnyContent: true, requireRoom };
+    let sizeBytes = 0;
+    const { bytes } = extractThirdPartySnapshot(bombAfter(start()), options);
+    await expect(drain(observeChunks(bytes, ({ length }) => (sizeBytes += length)))).rejects.toThrow('no room');
+    expect(sizeBytes).toBeGreaterThan(minBytes);
+    expect(sizeBytes).toBeLessThanOrEqual(minBytes + 1_000_000);
   });
 
   test("closes the source if the reader stops early, and passes on the source's error", async () => {
