@@ -133,8 +133,9 @@ export class ObjectRestorer {
       this.#newCrdNames.add(name);
       if (!this.#context.dryRun) await waitForResource(oldObject, this.#context, this.#signal);
     }
-    if (result?.outcome === 'created' && dropsStatus(oldObject.object))
+    if (result?.outcome === 'created' && dropsStatus(oldObject.object)) {
       this.#resourcesWithoutStatus.add(oldObject.resource);
+    }
     if (oldObject.resource === 'namespaces' && result?.outcome === 'created') this.#newNamespaces.add(name);
     if (oldObject.resource === 'persistentvolumeclaims' && result?.outcome === 'failed') this.#failedClaims.push(name);
     return result;

@@ -178,8 +178,9 @@ async function adaptCustomResource(
   const objectWithStatus = withFieldValue(customResource, ['status'], status);
   const endTimeField = endTimeFields.find((name) => getStringAtPath(oldObject, 'status', name) !== undefined);
   if (endTimeField === undefined) {
-    if (context.isCopy)
+    if (context.isCopy) {
       return { form: customResource, notes: ["its status is left out, because it is the original's"] };
+    }
     const finish = async (createdObject: unknown) => {
       const isKept = droppedFields({ status }, createdObject).length === 0;
       const result = isKept ? createdObject : await catchFailure(context.api.mergeStatus(customResource, status));

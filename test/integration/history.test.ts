@@ -8,7 +8,7 @@ import { signManifest } from '../../core/backups/seal/sign.ts';
 import { parseManifest, writeManifest } from '../../core/data/snapshot/manifest.ts';
 import { writeIncrements } from './write-increments.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
-import { done } from '../support/local/expect-code.ts';
+import { expectCode } from '../support/local/expect-code.ts';
 import { startLocalCluster } from '../support/local/local-cluster.ts';
 import { runPlugin } from '../support/local/run-plugin.ts';
 import { temporaryFolder } from '../support/local/temporary-folder.ts';
@@ -30,8 +30,11 @@ testAll(
     const encryptTo = [await identityToRecipient(key)];
     const stores = [{ directory: store, everyMinutes: 1 }];
     await writeIncrements(cluster, { stores, minutes: 19, encryptTo, signal: new AbortController().signal });
-    const history = async (line: string) =>
-      done(await runPlugin(`history ${line} -o json`.split(' '), { environment: cluster.environment, cwd: work }));
+    const history = async (line: string, code = 0) =>
+      expectCode(
+        await runPlugin(`history ${line} -o json`.split(' '), { environment: cluster.environment, cwd: work }),
+        code,
+      );
 
     const names = readdirSync(store)
       .filter((name) => name.endsWith('.age'))
@@ -78,7 +81,7 @@ testAll(
       // The later increments cannot contain a change to this object, so they are not read.
       sources: [{ source: 'etcd' }, { source: 'increments', toRevision: manifestAt(3).revision }, {}],
     });
-    const { stdout, stderr } = await history(`--deleted --no-log --store ${store} --identity wrong`);
+    const { stdout, stderr } = await history(`--deleted --no-log --store ${store} --identity wrong`, 3);
     expect(stderr.match(/^warning: skipping/gm)).toHaveLength(4);
     expect(JSON.parse(stdout)).toHaveProperty('skipped.length', 20);
   },

@@ -139,7 +139,8 @@ class FolderWalker {
 
 function subfolderLocations({ depth, folderFilter, hasUserFolders }: SearchLocation, folder: string): SearchLocation[] {
   const keptLocations = hasUserFolders === true ? [keptSnapshotsIn(folder)] : [];
-  if (folderFilter === undefined || folderFilter(posix.basename(folder)))
+  if (folderFilter === undefined || folderFilter(posix.basename(folder))) {
     return [{ folder, depth: depth - 1 }, ...keptLocations];
+  }
   return hasUserFolders === true ? [{ folder, depth: depth - 1, folderFilter }, ...keptLocations] : [];
 }

@@ -162,9 +162,12 @@ export class HistorySearch implements AsyncDisposable {
       }
     }
     if (flags.backups && !isSearchComplete()) await (await getBackupSearch())();
+    const mayLackHistory = () =>
+      !isSearchComplete() &&
+      !isHistorySufficient(historyQuery.findMissingHistory(timeline), timeline, historyQuery.sinceMs);
     for (const notice of skipNotices) {
-      if (isSearchComplete()) terminal.note(notice);
-      else terminal.doubt(notice);
+      if (mayLackHistory()) terminal.doubt(notice);
+      else terminal.note(notice);
     }
     cleanupOnFailure.move();
     return search;
