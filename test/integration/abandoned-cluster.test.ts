@@ -110,9 +110,9 @@ test('doctor --fix leaves the only cluster running, member fence stops it, and t
   const said = await plugin('anna', `member fence ${yes}`, 0);
   expect(said).toContain('Fenced n2, n3');
   expect(await runningNodes()).toEqual([]);
-  expect((await readdir(work)).filter((name) => name.includes('before-fix'))).toEqual([]);
+  expect((await readdir(work, { recursive: true })).filter((name) => name.includes('before-fix'))).toEqual([]);
 
-  const [, restore = ''] = /kubectl etcd (restore local-old-\S+ --dead n1)/.exec(said) ?? [];
+  const [, restore = ''] = /kubectl etcd (restore \S+local-old-\S+ --dead n1)/.exec(said) ?? [];
   await plugin('anna', `${restore} ${yes}`, 0);
   const reply = await callEtcd(cluster.member('n3'), 'kv/range', { key: base64('meanwhile') });
   expect(reply).toMatchObject({ count: '1' });
