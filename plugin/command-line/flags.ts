@@ -249,8 +249,8 @@ export function noEncryptionFlag(text: string): Record<'--no-encryption', FlagDe
 }
 
 export const encryptAndCompressFlags = {
-  ...encryptToFlag("Encrypt to this age recipient (age1...); default: the store's"),
-  ...noEncryptionFlag('Do not encrypt, even if the store does'),
+  ...encryptToFlag("Encrypt to this age recipient (age1...); default: the store's key, or the cluster's"),
+  ...noEncryptionFlag('Do not encrypt the snapshot, although it contains every Secret'),
   ...compressFlag,
 } as const;
 
