@@ -111,7 +111,7 @@ export async function streamRecoveryBundle(
   if (!allowUnsigned && (await hasLostManifest(location.file))) {
     enforceMissingManifest(location.file, await createSignatureChecker(storeContext), ['unsigned']);
   }
-  terminal.note(`warning: ${location.file} has no snapshot manifest beside it, so its origin is unknown`);
+  terminal.note(`${location.file} has no snapshot manifest beside it, so its origin is unknown`);
   return read();
 }
 

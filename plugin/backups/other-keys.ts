@@ -11,14 +11,14 @@ import { storesAt } from '../../core/backups/store/same-location.ts';
 
 type Store = EncodingDefinitions['stores'][number];
 
-/** Warns about each schedule or other store that writes to the same location as `store` without using its key. */
-export function otherKeyWarnings(store: Store, { stores, schedules }: EncodingDefinitions): Message[] {
+/** Describes each schedule or other store that writes to the same location as `store` without using its key. */
+export function describeOtherKeys(store: Store, { stores, schedules }: EncodingDefinitions): Message[] {
   const recipients = store.encryptTo ?? [];
-  const warnIfKeyDiffers = (title: string, writerRecipients: readonly string[], command: Message) =>
+  const describeIfKeyDiffers = (title: string, writerRecipients: readonly string[], command: Message) =>
     hasSameRecipients(writerRecipients, recipients)
       ? []
       : [
-          advise`warning: ${title} ${writerRecipients.length === 0 ? 'does not encrypt' : `keeps its own key, ${writerRecipients.join(', ')}`}, unlike store ${store.name}. To change that: ${command} ${encryptionFlagsFor(recipients)}`,
+          advise`${title} ${writerRecipients.length === 0 ? 'does not encrypt' : `keeps its own key, ${writerRecipients.join(', ')}`}, unlike store ${store.name}. To change that: ${command} ${encryptionFlagsFor(recipients)}`,
         ];
   const aliasStores = storesAt(store, stores).filter(({ name }) => name !== store.name);
   const schedulesOf = ({ name }: Store) => schedules.filter((schedule) => schedule.store === name);
@@ -27,12 +27,12 @@ export function otherKeyWarnings(store: Store, { stores, schedules }: EncodingDe
       const scheduleTitles = schedulesOf(alias).map(({ name }) => `schedule ${name}`);
       const title = `store ${alias.name} (the same place${scheduleTitles.length === 0 ? '' : `, used by ${scheduleTitles.join(', ')}`})`;
       const command = advise`$ kubectl etcd store add ${alias.name} ${alias.url} --overwrite`;
-      return warnIfKeyDiffers(title, alias.encryptTo ?? [], command);
+      return describeIfKeyDiffers(title, alias.encryptTo ?? [], command);
     }),
     ...[store, ...aliasStores]
       .flatMap(schedulesOf)
       .flatMap((schedule) =>
-        warnIfKeyDiffers(
+        describeIfKeyDiffers(
           `schedule ${schedule.name}`,
           chooseEncoding(schedule, store).encryptTo,
           advise`$ kubectl etcd schedule set ${schedule.name}`,
@@ -52,8 +52,8 @@ export function differentKeyNotes(
   isChosenNow: boolean,
 ): Message[] {
   if (!isEncrypted({}, store)) return [];
-  const warnings = otherKeyWarnings(store, { stores: [], schedules: [schedule] });
-  if (!isChosenNow || warnings.length === 0) return warnings;
+  const messages = describeOtherKeys(store, { stores: [], schedules: [schedule] });
+  if (!isChosenNow || messages.length === 0) return messages;
   const command = advise`$ kubectl etcd store add ${store.name} ${store.url} --overwrite`;
   return [
     advise`Other snapshots in store ${store.name} are still encrypted to the store's key. To change that too: ${command} ${encryptionFlagsFor(schedule.encryptTo ?? [])}`,

@@ -242,7 +242,7 @@ async function takeFirstBackup(input: CommandInput): Promise<ExitCode> {
   } catch (error) {
     signal.throwIfAborted();
     if (!(error instanceof Failure)) throw error;
-    terminal.note(`warning: the first backup failed: ${error.message}`);
+    terminal.doubt(`the first backup failed: ${error.message}`);
     terminal.note(advise`  next  ${error.advice ?? advise`$ kubectl etcd store test ${mainName}`}`);
     return exitCode.degraded;
   }
@@ -318,8 +318,8 @@ async function checkAndReportKey(check: KeyCheck): Promise<ExitCode> {
   const keepAdvice = 'keep a copy outside this machine and this cluster';
   if (backup instanceof Failure || backup === undefined) {
     terminal.note(`The ${keyDescription} is meant to decrypt the backups: ${keepAdvice}.`);
-    terminal.note(
-      advise`warning: could not check that key: ${backup?.what ?? `schedule ${check.schedule} has no backup that is encrypted to it`}. After the next backup: ${verifyCommand}`,
+    terminal.doubt(
+      advise`could not check that key: ${backup?.what ?? `schedule ${check.schedule} has no backup that is encrypted to it`}. After the next backup: ${verifyCommand}`,
     );
     return exitCode.degraded;
   }

@@ -56,7 +56,7 @@ export async function confirmDowngrade(
   const summary = 'installing would downgrade the agents';
   const explanation = `this plugin is ${programBuild}, but ${[...newerBuilds].join(', ')}`;
   if (flags.dryRun === true || flags.allowDowngrade === true) {
-    context.terminal.note(`warning: ${flags.dryRun === true ? summary : 'downgrading the agents'}: ${explanation}`);
+    context.terminal.note(`${flags.dryRun === true ? summary : 'downgrading the agents'}: ${explanation}`);
     return;
   }
   if (/^y(es)?$/i.test((await askLine(`warning: ${summary}: ${explanation}\nDowngrade them? [y/N] `, context)) ?? '')) {

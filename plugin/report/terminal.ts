@@ -234,6 +234,11 @@ export class Terminal {
     this.noteOnce(advise`warning: ${message}`);
   }
 
+  /** For a command that is about to check everything again, and whose result then depends only on that check. */
+  forgetDoubts(): void {
+    this.#doubts.clear();
+  }
+
   /** The doubts reported so far. */
   get doubts(): readonly string[] {
     return [...this.#doubts];

@@ -103,12 +103,12 @@ export async function runSnapshotImport(
     terminal.note(`The manifest of ${localSnapshot.title} was replaced, because this installation had not signed it`);
   }
   if (localSnapshot.isUndated === true && facts.takenAt === undefined) {
-    terminal.note(
-      `warning: ${localSnapshot.title} does not say when it was taken. It counts as taken now, so "latest" means this snapshot`,
+    terminal.doubt(
+      `${localSnapshot.title} does not say when it was taken. It counts as taken now, so "latest" means this snapshot`,
     );
   }
   if (facts.withoutChecksum) {
-    terminal.note(`warning: ${localSnapshot.title} has no etcd checksum: altered values would go unnoticed`);
+    terminal.note(`${localSnapshot.title} has no etcd checksum: altered values would go unnoticed`);
   }
   return exitCode.done;
 }

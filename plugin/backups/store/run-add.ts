@@ -48,7 +48,7 @@ import { Progress } from '../../report/progress.ts';
 import { warnOfUnreachableNodes } from '../../report/unreachable-nodes.ts';
 import { loadKnownStores } from '../../stores/known-stores.ts';
 import { chooseRecipients } from '../choose-key.ts';
-import { otherKeyWarnings } from '../other-keys.ts';
+import { describeOtherKeys } from '../other-keys.ts';
 import type { AddFlags, StoreFlags } from './flags.ts';
 
 export type { AddFlags, StoreFlags } from './flags.ts';
@@ -96,25 +96,26 @@ export async function runStoreAdd(options: StoreAddInput): Promise<ExitCode> {
   // Reading the stores back updates the access file. The store is defined even if this fails.
   const updatedStores = await loadKnownStores({ flags, context, open }).catch(() => undefined);
   progress.end();
+  for (const doubt of access.doubts ?? []) terminal.doubt(doubt);
+  warnOfUnreachableNodes(terminal, reply.unreached, 'is not updated yet; it catches up when it is back');
+  const isNewKey = !hasSameRecipients(existingStore?.encryptTo ?? [], encoding.encryptTo ?? []);
+  const otherKeys = isNewKey || isEncrypted({}, store) ? describeOtherKeys(store, { stores, schedules }) : [];
+  // A user who replaces a stolen key must notice that some backups won't use the new one, even in a script.
+  const isKeyReplaced = existingStore !== undefined && isNewKey && isEncrypted({}, store);
+  for (const message of otherKeys) {
+    if (isKeyReplaced) terminal.doubt(message);
+    else terminal.note(message);
+  }
   if (format === 'json' || format === 'yaml') terminal.print(formatValue(reply, format));
   else terminal.print(`Store ${name} is defined: ${url}, on ${reply.told.join(', ')}\n`);
-  const isNewKey = !hasSameRecipients(existingStore?.encryptTo ?? [], encoding.encryptTo ?? []);
-  const keyWarnings = isNewKey || isEncrypted({}, store) ? otherKeyWarnings(store, { stores, schedules }) : [];
-  for (const note of [...accessNotes, ...credentialNotes(existingStore, store), ...notes, ...keyWarnings]) {
-    terminal.note(note);
-  }
-  warnOfUnreachableNodes(terminal, reply.unreached, 'is not updated yet; it catches up when it is back');
+  for (const note of [...accessNotes, ...credentialNotes(existingStore, store), ...notes]) terminal.note(note);
   if (updatedStores?.isInAccessFile !== true && runsOutsideCluster(connection)) {
     terminal.note(
       advise`Only the nodes know this store: if you lose them, you cannot restore from it by name. To add it to an access file: $ kubectl etcd access save`,
     );
   }
   terminal.note(advise`Try it: $ kubectl etcd store test ${name}`);
-  // Exit as degraded if the key changed but some backups won't use the new key. A user who replaces a stolen key must
-  // notice this, even in a script.
-  const isKeyChangeIncomplete =
-    existingStore !== undefined && isNewKey && isEncrypted({}, store) && keyWarnings.length > 0;
-  return reply.unreached.length === 0 && !isKeyChangeIncomplete ? exitCode.done : exitCode.degraded;
+  return exitCode.done;
 }
 
 function credentialNotes(
@@ -251,6 +252,7 @@ interface StoreAccess {
   readonly usesLocalKnownHosts?: boolean;
   /** Notes on settings taken implicitly from this machine. */
   readonly notes: readonly string[];
+  readonly doubts?: readonly string[] | undefined;
 }
 
 /**
@@ -272,7 +274,8 @@ export async function storeAccessFromFlags(input: StoreAccessInput): Promise<Sto
   const path = flags.nodeCredentialsFile;
   const credentials = path === undefined ? parsedSource?.credentials : ({ kind: 'node-file', path } as const);
   const options = { ...parsedSource?.options, ...flagOptions };
-  if (storeUrl.kind !== 'sftp') return { credentials, options, notes: parsedSource?.notes ?? [] };
+  if (storeUrl.kind !== 'sftp')
+    return { credentials, options, notes: parsedSource?.notes ?? [], doubts: parsedSource?.doubts };
   const unlockedCredentials =
     credentials?.kind === 'sftp' ? await withKeyPassphrase(credentials, context) : credentials;
   const knownHosts = source?.kind === 'secret' ? source.data['known_hosts'] : undefined;

@@ -40,14 +40,14 @@ export async function printInstallResult(
     if (isAgentReport(report)) {
       for (const warning of buildMismatchWarnings(report, outcome.isDeclared)) {
         if (isOlderThanPlugin(report)) terminal.doubt(`${node}: ${warning}`);
-        else terminal.note(`warning: ${node}: ${warning}`);
+        else terminal.note(`${node}: ${warning}`);
       }
       for (const warning of report.warnings ?? []) terminal.note(`warning: ${node}: ${warning}`);
     }
   }
   for (const [node, { what, why, advice: next }] of access.failures) {
-    terminal.note(
-      advise`warning: ${node}: cannot be reached without the API server: ${formatFailureSummary({ what, why })}${next === undefined ? '' : advise`\n  next  ${next}`}`,
+    terminal.doubt(
+      advise`${node}: cannot be reached without the API server: ${formatFailureSummary({ what, why })}${next === undefined ? '' : advise`\n  next  ${next}`}`,
     );
   }
   const linkedNodes = respondingNodes.map(({ name }) => name).filter((name) => !access.failures.has(name));
@@ -56,7 +56,7 @@ export async function printInstallResult(
   progress.end();
   if (brokenLinks !== undefined) {
     const { what, evidence, next } = brokenLinks;
-    terminal.note(advise`warning: ${[what, ...evidence].join('\n  ')}\n  next  ${next}`);
+    terminal.doubt(advise`${[what, ...evidence].join('\n  ')}\n  next  ${next}`);
   }
   terminal.note(advise`\n${inLines(formatAccessFileNotes(access.file, access.wasWritten, closedPortNodes))}`);
   terminal.note(

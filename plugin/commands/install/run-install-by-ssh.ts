@@ -68,11 +68,11 @@ export async function runInstallFromNode(failure: Failure, input: InstallInput):
   await Promise.all(machines.nodes.map(async ({ temporary }) => await temporary?.leaveProgram()));
   const installExitCode = await installOnMachines({ ...input, ...toAgentDeployTargets(machines.nodes) });
   if (machines.unknownNodes.length === 0) return installExitCode;
-  for (const { name, why } of machines.unknownNodes) context.terminal.note(`warning: ${name}: no agent: ${why}`);
+  for (const { name, why } of machines.unknownNodes) context.terminal.doubt(`${name}: no agent: ${why}`);
   context.terminal.note(
     `To install it there too, run this from a machine with SSH access to that node:\n${suggestedSshFlag(machines, 'kubectl', 'etcd', 'install')}`,
   );
-  return exitCode.degraded;
+  return installExitCode;
 }
 
 /**
@@ -124,12 +124,12 @@ async function installOnMachines(options: InstallInput & ReturnType<typeof toAge
     destination,
     failure: { what, why, advice: next },
   } of failedMachines) {
-    terminal.note(
-      advise`warning: ${destination}: no agent: ${formatFailureSummary({ what, why })}${next === undefined ? '' : advise`\n  next  ${next}`}`,
+    terminal.doubt(
+      advise`${destination}: no agent: ${formatFailureSummary({ what, why })}${next === undefined ? '' : advise`\n  next  ${next}`}`,
     );
   }
   terminal.note(
     advise`Next: $ ${`kubectl etcd doctor${apiServer?.isFromKubeconfig === true ? '' : userCommand` --access ${access.file.path}`}`}`,
   );
-  return isComplete && failedMachines.length === 0 ? exitCode.done : exitCode.degraded;
+  return isComplete ? exitCode.done : exitCode.degraded;
 }

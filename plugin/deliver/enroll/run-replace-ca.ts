@@ -108,7 +108,7 @@ export async function runReplaceCa(
     advise`Check that nobody has changed where backups go: $ kubectl etcd store list; $ kubectl etcd schedule list`,
   );
   for (const [node, { what, why }] of failures) {
-    terminal.note(`warning: ${node} still has the old CA: ${formatFailureSummary({ what, why })}`);
+    terminal.doubt(`${node} still has the old CA: ${formatFailureSummary({ what, why })}`);
   }
   if (failures.size === 0) return exitCode.done;
   terminal.note(

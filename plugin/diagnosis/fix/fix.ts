@@ -73,6 +73,8 @@ export async function applyRemedies(fixContext: FixContext): Promise<FixResult> 
       }
       const end = step.does === 'run' ? await runRemedy(step.remedy, look.inspection, fixContext) : step.because;
       history.push({ ...look, end });
+      // The next diagnosis finds whatever this remedy has left undone, and another remedy may cure it.
+      context.terminal.forgetDoubts();
     }
   } catch (error) {
     if (context.signal.aborted) terminal.note(describeWayOn(error));

@@ -60,12 +60,10 @@ export async function readAzureStoreCredentials(
     notes: [
       ...importedOptionNotes(options, source),
       ...(isEndpointOverridden
-        ? [
-            `warning: ${endpointSetting.name} in ${describeCredentialSource(source)} is not used: --endpoint overrides it`,
-          ]
+        ? [`${endpointSetting.name} in ${describeCredentialSource(source)} is not used: --endpoint overrides it`]
         : []),
       ...(isOtherCloud
-        ? ["warning: an application signs in to Azure's public cloud, unless the agents have AZURE_AUTHORITY_HOST"]
+        ? ["An application signs in to Azure's public cloud, unless the agents have AZURE_AUTHORITY_HOST"]
         : []),
       ...(expiry === undefined ? [] : [`The SAS expires at ${expiry.toISOString()}: replace it before then`]),
     ],

@@ -63,10 +63,12 @@ export async function readS3StoreCredentials(bucket: Bucket, inputs: CredentialI
         ? [`From ${sourceDescription}: ${keySettings.id.name}`]
         : []),
       ...notes,
-      ...(commentProblem === undefined ? [] : [`warning: the value of ${keySettings.secret.name} ${commentProblem}`]),
+    ],
+    doubts: [
+      ...(commentProblem === undefined ? [] : [`the value of ${keySettings.secret.name} ${commentProblem}`]),
       ...(keySettings.token === undefined
         ? []
-        : [`warning: these keys are temporary (${keySettings.token.name}): backups will fail once they expire`]),
+        : [`these keys are temporary (${keySettings.token.name}): backups will fail once they expire`]),
     ],
   };
 }
@@ -163,10 +165,7 @@ async function resolveS3Options(
     const flag = `--${v.getDotPath(issue)?.replace(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`)}`;
     throw badCredentialsFailure(`its value for ${flag} is not valid: ${issue.message}`, `correct it, or add ${flag}`);
   }
-  return {
-    options,
-    notes: [...importedOptionNotes(options, source), ...unusedSettingWarnings(profile, lookup, inputs)],
-  };
+  return { options, notes: [...importedOptionNotes(options, source), ...unusedSettingNotes(profile, lookup, inputs)] };
 }
 
 /** Accepts PEM, base64-encoded PEM (as Rancher stores it), or a file name. */
@@ -210,8 +209,8 @@ function configuredEncryption(lookup: SettingLookup): string | undefined {
   return /^(false|no|off|0)$/i.test(encryptionSetting?.value ?? '') ? undefined : encryptionSetting?.value;
 }
 
-/** Warns about settings that the other tool uses but the store ignores. */
-function unusedSettingWarnings(
+/** Names the settings that the other tool uses but the store ignores. */
+function unusedSettingNotes(
   { bucket, settings }: S3Profile,
   lookup: SettingLookup,
   { source, flagOptions, environment }: CredentialInputs,
@@ -219,7 +218,7 @@ function unusedSettingWarnings(
   const notes: string[] = [];
   const warn = (setting: Pick<Setting, 'name'> | undefined, why: string) => {
     if (setting !== undefined) {
-      notes.push(`warning: ${setting.name} in ${describeCredentialSource(source)} is not used: ${why}`);
+      notes.push(`${setting.name} in ${describeCredentialSource(source)} is not used: ${why}`);
     }
   };
   const endpointSetting = findS3EndpointSetting(lookup);
@@ -237,10 +236,10 @@ function unusedSettingWarnings(
     }
     const emptyEndpoint = settings.find(({ key, value }) => value === '' && /endpoint(s|url|urls3)?$/.test(key));
     if (emptyEndpoint !== undefined) {
-      notes.push(`warning: ${emptyEndpoint.name} in ${describeCredentialSource(source)} is empty: ${advice}`);
+      notes.push(`${emptyEndpoint.name} in ${describeCredentialSource(source)} is empty: ${advice}`);
     }
     const variable = ['AWS_ENDPOINT_URL_S3', 'AWS_ENDPOINT_URL'].find((name) => environment[name]);
-    if (variable !== undefined) notes.push(`warning: the nodes do not get ${variable} from this shell: ${advice}`);
+    if (variable !== undefined) notes.push(`The nodes do not get ${variable} from this shell: ${advice}`);
   }
   const skipVerifySetting = lookup('skipsslverify|insecureskipverify|nocheckcertificate|noverifyssl');
   if (isSettingTrue(skipVerifySetting)) {

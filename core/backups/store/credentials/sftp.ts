@@ -25,8 +25,7 @@ export function readSftpStoreCredentials(
   if (placeholderProblem !== undefined) {
     throw badCredentialsFailure(`the password ${placeholderProblem}`, 'write the actual password there');
   }
-  const notes =
-    password === password?.trim() ? [] : ['warning: the password begins or ends with a space, which is kept'];
+  const notes = password === password?.trim() ? [] : ['The password begins or ends with a space, which is kept'];
   return { credentials: { kind: 'sftp', ...login }, options: {}, notes };
 }
 

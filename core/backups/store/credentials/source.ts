@@ -20,6 +20,8 @@ export interface ParsedCredentials {
   readonly options: StoreOptions;
   /** Notes on which settings were used or ignored. They never contain a secret. */
   readonly notes: readonly string[];
+  /** Reasons why backups with these credentials may fail, now or later. */
+  readonly doubts?: readonly string[];
 }
 
 export function describeCredentialSource(source: CredentialSource): string {

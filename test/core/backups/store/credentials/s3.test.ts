@@ -67,9 +67,9 @@ test.each<[string, Input]>([
 test.each([
   [`${secret} # prod`, [expect.stringContaining('AWS_SECRET_ACCESS_KEY seems to end in a # comment')]],
   [`${secret}#prod`, []],
-])('keeps the secret key %j of a Secret, and warns only about a likely comment', async (secretAccessKey, notes) => {
+])('keeps the secret key %j of a Secret, and warns only about a likely comment', async (secretAccessKey, doubts) => {
   const read = await taken(url, { secret: { ...environment, AWS_SECRET_ACCESS_KEY: secretAccessKey } });
-  expect(read).toMatchObject({ credentials: { secretAccessKey }, notes });
+  expect(read).toMatchObject({ credentials: { secretAccessKey }, doubts });
 });
 
 test.each([
@@ -147,7 +147,6 @@ test("takes a profile's endpoint and CA from the config file beside it", async (
 test.each<[string, Input, string]>([
   ['the name of the profile that it uses', `[backup]\n${profile}`, 'the keys of backup'],
   ['an empty endpoint variable', `${variables}AWS_ENDPOINT_URL=`, 'AWS_ENDPOINT_URL in given is empty'],
-  ['temporary credentials', `${variables}AWS_SESSION_TOKEN=${secret}`, 'temporary'],
   [
     'an unused restic repository',
     `${variables}RESTIC_REPOSITORY=s3:https://minio/b`,
@@ -167,6 +166,12 @@ test.each<[string, Input, string]>([
   ['an unused bucket setting', `${k3s}etcd-s3-bucket: another`, 'etcd-s3-bucket in given is not used'],
 ])('reading credentials reports %s in a note', async (_what, input, note) => {
   expect((await taken(url, input)).notes.join('\n')).toContain(note);
+});
+
+test('doubts temporary credentials, with which backups would stop', async () => {
+  expect((await taken(url, `${variables}AWS_SESSION_TOKEN=${secret}`)).doubts).toEqual([
+    expect.stringContaining('temporary'),
+  ]);
 });
 
 const withId = (id: string) => `AWS_ACCESS_KEY_ID=${id}\nAWS_SECRET_ACCESS_KEY=${secret}\n`;
