@@ -1,6 +1,13 @@
 /** Decides whether old objects may go to the kubeconfig's cluster: only if they came from it, or the user says so. */
 import { agentApi } from '../../core/api/routes/agent.ts';
-import { advise, catchFailure, Failure, nothingTouched, refusalFailure } from '../../core/base/errors/failure.ts';
+import {
+  advise,
+  catchFailure,
+  Failure,
+  nothingTouched,
+  offeredFlags,
+  refusalFailure,
+} from '../../core/base/errors/failure.ts';
 import { defaultClusterName } from '../../core/cluster/access/register.ts';
 import { httpStatusOf } from '../../core/data/kubernetes/api-status.ts';
 import { getStringAtPath } from '../../core/data/kubernetes/fields.ts';
@@ -82,7 +89,7 @@ export async function assertOwnCluster(
       `to    ${api.server} (kube-system ${short(uid)})`,
       ...(mismatch.why === undefined ? [] : [mismatch.why]),
     ].join('\n'),
-    next: advise`${nothingTouched}; choose the objects' own cluster with --context NAME; to write them to this one anyway, add --different-cluster ${sourceName}`,
+    next: advise`${nothingTouched}; choose the objects' own cluster with --context NAME; to write them to this one anyway, add ${offeredFlags(['--different-cluster', sourceName])}`,
   });
 }
 

@@ -85,6 +85,12 @@ export function decryptAndDecompress(
   return { bytes: decode(), layers: () => layers, stored: () => hash.finish() };
 }
 
+/** Decrypts a small age file. Unlike `decryptAndDecompress`, it leaves the content as it is, even if that is compressed. */
+export async function decryptBytes(content: Buffer, identities: DecryptionKeys): Promise<Buffer> {
+  await using reader = new ByteReader(ReadableStream.from([content]));
+  return Buffer.concat(await Array.fromAsync(await decrypt(reader, identities), (chunk) => Buffer.from(chunk)));
+}
+
 async function decrypt(reader: ByteReader, identities: DecryptionKeys | FileKey): Promise<AsyncIterable<Buffer>> {
   const header = await readAgeHeader(reader);
   return decryptPayload(reader, await resolveAgeFileKey(header, identities));

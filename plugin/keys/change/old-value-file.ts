@@ -1,7 +1,7 @@
 /** The file in which `put` and `del` save a key's old value: its bytes and nothing else, perhaps encrypted with age. */
 import { readFile } from 'node:fs/promises';
 import { basename } from 'node:path';
-import { ageHeaderOf, resolveAgeFileKey, type DecryptionKeys } from '../../../core/backups/seal/unseal.ts';
+import { decryptBytes, type DecryptionKeys } from '../../../core/backups/seal/unseal.ts';
 import { asFailure } from '../../../core/base/errors/failure.ts';
 
 const fileNamePattern = /^(.*)\.\d+(?:-\d+)?(\.plain)?\.value(\.age)?$/;
@@ -34,16 +34,9 @@ export function oldValueFileKind(file: string | undefined, key: string): 'value'
  * @throws {Failure} `value-unreadable`; the errors of decryption.
  */
 export async function readValueFile(file: string, identities: DecryptionKeys): Promise<Buffer> {
-  const fail = (error: unknown) => {
+  const content = await readFile(file).catch((error: unknown) => {
     throw asFailure(error, { reason: 'value-unreadable', what: `cannot read ${file}` });
-  };
-  const content = await readFile(file).catch(fail);
+  });
   const [, , , ageSuffix] = fileNamePattern.exec(basename(file)) ?? [];
-  const header = ageSuffix === undefined ? undefined : await ageHeaderOf(ReadableStream.from([content]));
-  if (header === undefined) return content;
-  // Don't use `decryptAndDecompress`, which would also unpack a value that is itself compressed.
-  const fileKey = await resolveAgeFileKey(header, identities);
-  const decrypter = new (await import('age-encryption')).Decrypter();
-  decrypter.addIdentity({ unwrapFileKey: () => fileKey });
-  return await decrypter.decrypt(content).then((bytes) => Buffer.from(bytes), fail);
+  return ageSuffix === undefined ? content : await decryptBytes(content, identities);
 }
