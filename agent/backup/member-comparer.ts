@@ -2,7 +2,7 @@
  * Compares this node's member with the others before it is backed up. A corrupt value passes every check of the file
  * itself, so only the other members can reveal it.
  */
-import { lastComparedRun } from '../../core/backups/assess.ts';
+import { compareIntervalMs, haveMembersAgreedRecently } from '../../core/backups/comparisons.ts';
 import type { BackupState, RunRecord } from '../../core/backups/node-state.ts';
 import { backupApi } from '../../core/api/routes/backups.ts';
 import { inspectionApi } from '../../core/api/routes/inspection.ts';
@@ -20,8 +20,6 @@ import type { PeerBackupState } from './peer-states.ts';
 
 /** A member commits nothing while it hashes. Up to this size that takes about a second, so every backup compares. */
 const smallDatabaseBytes = 256 * 1024 ** 2;
-/** For larger databases. It is less than a day, so that every daily backup is compared. */
-const compareIntervalMs = 20 * 3_600_000;
 const requestTimeoutMs = 2_000;
 /** Kubernetes compacts every five minutes, so a second compaction is unlikely to spoil the second attempt. */
 const maxAttempts = 2;
@@ -118,7 +116,10 @@ export class MemberComparer {
         using deadline = new Deadline(timeoutMs, signal);
         // Ask its agent instead of the member, because the agent first checks that hashing won't crash etcd.
         const reply = installation.ask(peer, inspectionApi.hash.request({ query: { revision } }), deadline.signal);
-        return await reply.catch(() => void signal.throwIfAborted());
+        return await reply.catch(() => {
+          signal.throwIfAborted();
+          return undefined;
+        });
       },
     });
     if (outcome.result === 'agrees' || outcome.result === 'outvoted') this.#decidedAtMs = performance.now();
@@ -137,12 +138,12 @@ export class MemberComparer {
     const { damage } = dependencies.etcd;
     const wasDecidedHere = performance.now() - this.#decidedAtMs < compareIntervalMs;
     // Compare at once if the damaged file has been replaced.
-    if ((await damage?.isSuspect('hash')) === true)
+    if ((await damage?.isSuspect('hash')) === true) {
       return wasDecidedHere && (await damage?.current('hash')) !== undefined;
+    }
     if (schedule === undefined && wasDecidedHere) return true;
     const runs = [...records.all, ...(await this.#backups.peers(signal)).flatMap(({ state }) => state.runs)];
-    const run = lastComparedRun(runs, schedule);
-    return run?.compared?.result === 'agrees' && Math.abs(Date.now() - Date.parse(run.startedAt)) < compareIntervalMs;
+    return haveMembersAgreedRecently(runs, schedule, Date.now());
   }
 
   /** The other nodes whose members may be hashed. The leader comes last, because its pause delays every client. */

@@ -72,13 +72,6 @@ export function listBackupRuns(states: readonly BackupState[]): RunRecord[] {
   return states.flatMap(({ runs }) => runs).sort(newestFirst);
 }
 
-/** The last backup whose comparison of the members had a result. @param schedule by default, any backup. */
-export function lastComparedRun(runs: readonly RunRecord[], schedule: string | undefined): RunRecord | undefined {
-  return runs
-    .filter((run) => run.schedule === (schedule ?? run.schedule) && (run.compared?.result ?? 'unknown') !== 'unknown')
-    .sort(newestFirst)[0];
-}
-
 /** The newest restorable point across all nodes. */
 export function newestVerifiedRestorePoint(states: readonly BackupState[]): RestorePoint | undefined {
   return newestRestorePoint(

@@ -5,14 +5,15 @@
 import type { Advice } from '../base/errors/advice.ts';
 import { formatFailureSummary } from '../base/errors/failure.ts';
 import type { BackupScope } from '../data/snapshot/manifest.ts';
-import { clockSkewToleranceMs, isInFuture } from '../data/snapshot/taken-at.ts';
+import { isInFuture } from '../data/snapshot/taken-at.ts';
 import {
-  lastComparedRun,
   newestScheduleRecords,
   assessSchedules,
   newestVerifiedRestorePoint,
   type ScheduleAssessment,
 } from './assess.ts';
+import { clockProblems } from './clock-problems.ts';
+import { disputedBackupProblem } from './comparisons.ts';
 import { heldBackAfterBackups, heldBackRenewals } from './held-back.ts';
 import { missingKeyProblems } from './missing-keys.ts';
 import { untestedKeyProblem } from './key-use.ts';
@@ -241,23 +242,6 @@ function otherClusterProblems(states: readonly BackupState[]): BackupProblem[] {
   ];
 }
 
-function clockProblems(states: readonly BackupState[], nowMs: number): BackupProblem[] {
-  const skewedStates = states.filter(({ now }) => Math.abs(Date.parse(now) - nowMs) > clockSkewToleranceMs);
-  if (skewedStates.length === 0) return [];
-  return [
-    {
-      kind: 'backup-clock-wrong',
-      schedule: null,
-      nodes: skewedStates.map(({ node }) => node),
-      what: 'a clock is wrong, so backups may be taken at the wrong times',
-      evidence: skewedStates.map(
-        ({ node, now }) => `it is ${now} on ${node}, but ${new Date(nowMs).toISOString()} here`,
-      ),
-      next: [{ note: 'on the machine whose clock is wrong, check its time service', run: 'timedatectl' }],
-    },
-  ];
-}
-
 interface VerdictContext {
   readonly states: readonly BackupState[];
   readonly nowMs: number;
@@ -279,7 +263,7 @@ function findScheduleProblems(schedule: ScheduleAssessment, context: VerdictCont
         brokenChainProblem(schedule),
         ...storeProblems(schedule, context),
         questionAboutShrink(schedule, context.states),
-        disputedBackupProblem(schedule, context),
+        disputedBackupProblem(schedule.name, context.states),
         untestedKeyProblem(schedule, context.nowMs),
         failedPruneProblem(schedule),
         failedDrillProblem(schedule, context),
@@ -435,22 +419,6 @@ function outdatedText(
       runNowStep(schedule),
       { when: 'if you back up the keys another way', args: ['schedule', 'set', schedule, '--no-with-pki'] },
     ],
-  };
-}
-
-/** Only a later backup on which the members agree clears this problem. One that wasn't compared doesn't. */
-function disputedBackupProblem({ name }: ScheduleAssessment, { states }: VerdictContext): ScheduleProblem | undefined {
-  const run = lastComparedRun(
-    states.flatMap(({ runs }) => runs),
-    name,
-  );
-  if (run?.compared?.result !== 'disputed') return undefined;
-  return {
-    kind: 'backup-disputed',
-    nodes: [run.node],
-    what: `the backups of schedule ${name} may hold corrupt values, because the members disagree`,
-    evidence: [`${run.name} is from ${run.node}: ${run.compared.why}`],
-    next: [{ note: 'compare the members', args: ['check', '--no-writes'] }, runNowStep(name)],
   };
 }
 

@@ -11,6 +11,7 @@ import {
   alarm,
   all,
   asIs,
+  cloned,
   damagedDatabase,
   damagedNewest,
   down,
@@ -329,6 +330,7 @@ export const commands: Readonly<Record<string, Row>> = {
   'snapshot prune disk --keep-last 1': {
     given: keepBackups,
     acts: /^(?:deleted n1\/backups\/prod-nightly-2025.*\n?){2}$/,
+    guards: { 'on a clone': [/machine-changed/, cloned] },
   },
   'snapshot prune ./out --keep-last 1': {
     guards: { 'if the newest snapshot has been damaged': [/it is damaged/, damagedNewest] },

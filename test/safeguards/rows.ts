@@ -110,6 +110,7 @@ export const damagedNewest: SetUp = async (stage) => {
 /** n1's agent finds itself on another machine. */
 export const cloned: SetUp = (stage) => {
   const change = { differences: ['its hardware UUID has changed'], id: 'ours-1' };
-  for (const { backups } of stage.agents.slice(0, 1))
+  for (const { backups } of stage.agents.slice(0, 1)) {
     replace(stage, backups.machine, { check: () => Promise.resolve(change) });
+  }
 };

@@ -97,8 +97,7 @@ function findSafeguards(newestFirst: readonly RetentionCandidate[]): ReadonlyMap
   // Without any agreed snapshot, as after an upgrade, the last one from before a dispute is the best there is.
   const newestAgreed =
     bestSnapshots.find(({ isAgreed }) => isAgreed) ?? bestSnapshots.find(({ isDisputed }) => isDisputed !== true);
-  if (newestAgreed !== undefined)
-    safeguards.set(newestAgreed, 'the newest that is least likely to have corrupt values');
+  if (newestAgreed !== undefined) safeguards.set(newestAgreed, 'the least likely to have corrupt values');
   if (newestConfirmed !== undefined) safeguards.set(newestConfirmed, 'the newest known to have every write');
   if (newest !== undefined) safeguards.set(newest, newestReason);
   return safeguards;

@@ -2,13 +2,23 @@ import { mkdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import { inLines } from '../../../core/base/errors/advice.ts';
 import { parseBackupEncodingFlags } from '../../../core/backups/flags/encoding-flags.ts';
-import { wrongUsage, advise, exitCode, Failure, type ExitCode } from '../../../core/base/errors/failure.ts';
+import { backupApi } from '../../../core/api/routes/backups.ts';
+import {
+  wrongUsage,
+  advise,
+  catchFailure,
+  exitCode,
+  Failure,
+  isOneOf,
+  type ExitCode,
+} from '../../../core/base/errors/failure.ts';
 import { once } from '../../../core/base/async/once.ts';
 import { whyMemberOutsideCluster } from '../../cluster/choose-member.ts';
 import { describeApiServerView } from '../../cluster/not-installed.ts';
-import type { ClusterConnection } from '../../connect/agent/connection.ts';
+import { askAgent } from '../../connect/agent/ask-agents.ts';
+import type { ClusterConnection, ClusterNodeInfo } from '../../connect/agent/connection.ts';
 import { isPrivateMountError, privateMountAdvice } from '../../connect/container-nodes.ts';
-import type { CommandInput } from '../../connect/context.ts';
+import type { CommandContext, CommandInput } from '../../connect/context.ts';
 import { glyphs } from '../../report/glyphs.ts';
 import { formatNames, formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
@@ -16,6 +26,7 @@ import { formatDuration, formatSize, formatFileTimestamp } from '../../report/un
 import type { SalvageContext } from '../../salvage/open-salvage-files.ts';
 import { salvageNode } from '../../salvage/salvage-node.ts';
 import { requireExactSalvage, writeSalvagedSnapshot } from '../../salvage/write-salvaged.ts';
+import { doubtIfDisputed } from '../../snapshot-source/disputed.ts';
 import type { SaveFlags } from './flags.ts';
 import { saveFromUndamagedMember } from './from-undamaged-member.ts';
 import { resolveSaveTarget, type SaveCommand, type SaveTarget } from './save-target.ts';
@@ -93,10 +104,14 @@ async function saveToFile(
   const result =
     flags.stopped === true
       ? await saveSnapshotFromDataDir({ file, replace, node: flags.from }, { ...storeContext, progress })
-      : await saveFromUndamagedMember({ connection, from: flags.from, context: storeContext.context }, (node) => {
+      : await saveFromUndamagedMember({ connection, from: flags.from, context: storeContext.context }, async (node) => {
+          // With --node, the user asks for that member's data, perhaps to keep each version of it.
+          if (flags.from === undefined && flags.etcd === undefined) {
+            await compareMember(connection, node, storeContext.context);
+          }
           const pendingOutsideReason =
             flags.from === undefined ? undefined : whyMemberOutsideCluster(connection, node, signal);
-          return saveSnapshot({
+          return await saveSnapshot({
             connection,
             node,
             file,
@@ -113,6 +128,24 @@ async function saveToFile(
   warnAboutSnapshotSource(terminal, result.manifest);
   if (flags.stopped !== true) warnIfSnapshotUnconfirmed(terminal, result.manifest);
   return exitCode.done;
+}
+
+/** The agent has its own limits, which grow with the database. */
+const compareTimeoutMs = 3_600_000;
+
+/**
+ * Has the agent compare its member with the others. If that isn't possible, as with --endpoints, the save goes on.
+ * @throws {Failure} `member-damaged` or `agent-unreachable`, if another member must be tried.
+ */
+async function compareMember(
+  connection: ClusterConnection,
+  node: ClusterNodeInfo,
+  { terminal, signal }: CommandContext,
+): Promise<void> {
+  const request = { ...backupApi.compare.request({ body: {} }), timeoutMs: compareTimeoutMs };
+  const reply = await catchFailure(askAgent(connection, node, request, signal));
+  if (!(reply instanceof Failure)) doubtIfDisputed(terminal, { node: node.name, ...reply });
+  else if (isOneOf(reply.reason, 'member-damaged', 'agent-unreachable')) throw reply;
 }
 
 /** Creates the folder as a directory store would. @returns a path in it, named after the cluster and the time. */

@@ -1,6 +1,7 @@
 import { describeScope } from '../../../core/backups/scope.ts';
 import { advise } from '../../../core/base/errors/failure.ts';
 import type { SnapshotManifest } from '../../../core/data/snapshot/manifest.ts';
+import { doubtIfDisputed } from '../../snapshot-source/disputed.ts';
 import type { Terminal } from '../../report/terminal.ts';
 
 /**
@@ -8,6 +9,7 @@ import type { Terminal } from '../../report/terminal.ts';
  */
 export function warnIfSnapshotUnconfirmed(terminal: Terminal, manifest: SnapshotManifest): void {
   const { confirmed: confirmation, node, revision, holdsLess: dataShortfall } = manifest;
+  doubtIfDisputed(terminal, manifest);
   if (dataShortfall !== undefined) {
     terminal.note(
       [

@@ -135,8 +135,9 @@ export function formatScheduleStatus(
 /** Says when a key last opened a backup, unless a problem already does. */
 function keyLines({ schedules, problems }: BackupVerdict, formatAgeOf: (time: string) => string): Message[] {
   return schedules.flatMap(({ name, key }) => {
-    if (key === null || problems.some(({ kind, schedule }) => kind === 'backup-key-untested' && schedule === name))
+    if (key === null || problems.some(({ kind, schedule }) => kind === 'backup-key-untested' && schedule === name)) {
       return [];
+    }
     return key.openedAt === null
       ? [`No key has opened a backup of ${name} yet`, advise`  next: ${testKeyStep(name)}`]
       : `A key last opened a backup of ${name} ${formatAgeOf(key.openedAt)} ago`;

@@ -2,6 +2,7 @@ import { parseRetentionFlags, type RetentionFlags } from '../../../core/backups/
 import { advise, exitCode, type ExitCode } from '../../../core/base/errors/failure.ts';
 import { once } from '../../../core/base/async/once.ts';
 import {
+  assertIsNoClone,
   deleteCatalogEntries,
   planPruneForCluster,
   holdsOnlyForeignFiles,
@@ -62,6 +63,7 @@ export async function runSnapshotPrune(
     return exitCode.done;
   }
   terminal.note(renderDecisions(decisions, context) + formatSummary(decisions, resolvedStore.title, 'will be deleted'));
+  await assertIsNoClone(await storeContext.open(), signal);
   await confirmDestructiveAction(flags, { terminal, cluster: cluster.name, signal });
   // Delete the oldest first. A bucket that locks recent objects will refuse to delete them, and by then the old
   // snapshots are already gone.

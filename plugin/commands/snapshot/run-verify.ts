@@ -40,6 +40,7 @@ async function fetchAndVerify({ snapshotRef, flags, context, open }: Parameters<
     storeContext,
     progress: fetchProgress,
     skipWalReplay: true,
+    reportsKeyUse: true,
   });
   fetchProgress.end();
   const { file, title } = localSnapshot;

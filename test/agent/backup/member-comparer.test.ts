@@ -1,5 +1,7 @@
 import { expect, test } from '@jest/globals';
 import { collectVotes } from '../../../agent/backup/member-comparer.ts';
+import { haveMembersAgreedRecently } from '../../../core/backups/comparisons.ts';
+import type { RunRecord } from '../../../core/backups/node-state.ts';
 
 /**
  * @param members one word for each member, ours first: its hash, or `-` if it is down. A suffix marks a member that has
@@ -42,4 +44,22 @@ test.each<[what: string, members: string, expected: object]>([
   ['never compares across compactions', '1 1C 1C', { result: 'unknown' }],
 ])('%s: %s', async (_what, members, expected) => {
   expect(await vote(members)).toMatchObject(expected);
+});
+
+test.each<[what: string, runs: string[], mayWait: boolean]>([
+  ['an agreement two hours ago', ['2 main agrees'], true],
+  ['an agreement and a later attempt that came to nothing', ['4 main agrees', '2 main unknown'], true],
+  ["yesterday's daily backup", ['23 main agrees'], false],
+  ["another schedule's agreement", ['2 hourly agrees'], false],
+  ['an attempt that came to nothing', ['2 main unknown'], false],
+  ['a dispute', ['4 main agrees', '2 main disputed'], false],
+  ['an agreement by a clock that was far ahead', ['-100 main agrees'], false],
+])('whether a large database may skip the comparison after %s', (_what, lines, mayWait) => {
+  const nowMs = Date.now();
+  const runs = lines.map((line) => {
+    const [hoursAgo, schedule, result] = line.split(' ');
+    const time = new Date(nowMs - Number(hoursAgo) * 3_600_000).toISOString();
+    return { schedule, startedAt: time, endedAt: time, compared: { result } } as RunRecord;
+  });
+  expect(haveMembersAgreedRecently(runs, 'main', nowMs)).toBe(mayWait);
 });
