@@ -6,8 +6,7 @@ import { etcdMachineBundlePath, whyMachineCannotBeSetUp } from '../../core/backu
 import type { EtcdMachineBundle } from '../../core/backups/messages.ts';
 import { omitUndefined } from '../../core/base/encoding/defined.ts';
 import { backupApi } from '../../core/api/routes/backups.ts';
-import { Failure } from '../../core/base/errors/failure.ts';
-import { whyAgentFailed } from '../../core/base/protocol/older-agents.ts';
+import { Failure, formatFailureSummary } from '../../core/base/errors/failure.ts';
 import type { BundleCaKeys } from '../../core/data/snapshot/manifest.ts';
 import type { InstallationClient } from '../access/installation.ts';
 import { bytesByPath, collectSettledBundle, type BundleSource } from './collect-bundle.ts';
@@ -61,7 +60,7 @@ export async function fetchEtcdMachines(
   const [files, nodes, gaps]: [BundleFile[], string[], string[]] = [[], [], []];
   for (const [node, reply] of replies) {
     if (reply instanceof Failure) {
-      gaps.push(`the files of ${node} are not included: ${whyAgentFailed(reply)}`);
+      gaps.push(`the files of ${node} are not included: ${formatFailureSummary(reply)}`);
     } else if (reply.bundle !== undefined) {
       const { base64, whyUnusable } = reply.bundle;
       files.push({ path: etcdMachineBundlePath(node), mode: 0o600, bytes: Buffer.from(base64, 'base64') });

@@ -45,7 +45,7 @@ export function withNewerSettings<Entry extends NamedBackup>(
         (versions.storeName === schedule.store && versions.store > store.version)
       );
     }
-    // Older agents record only the sum, which falls when a schedule moves to a younger store. So the sum proves nothing
+    // Earlier releases record only the sum, which falls when a schedule moves to a younger store. So the sum proves nothing
     // about a backup from before this node's settings were made.
     const changedMs = Math.max(Date.parse(schedule.at), Date.parse(store.at));
     return sum > schedule.version + store.version && Date.parse(manifest.time) > changedMs;

@@ -61,18 +61,11 @@ export async function inspectKubernetes(host: ApiServerHost, signal: AbortSignal
       signal: deadline.signal,
     }),
   ]);
-  const missingBindings = checks
-    .flatMap(({ problems }) => problems)
-    .flatMap((problem) =>
-      problem.kind === 'permission' && problem.cause === 'binding-missing' ? problem.binding : [],
-    );
-  const lostBindings = leaderRoles.filter((role) => missingBindings.includes(`system:${role}`));
   return {
     checkedAt,
     writes,
     leaders: leaders.map((leader) => (leader.holder === hostname() ? { ...leader, holder: node } : leader)),
     checks,
-    lostBindings,
     ...kubelets,
     ...kubeadmConfig,
     ...omitUndefined({ unchecked: (failures.find(isCutShort) ?? failures[0])?.what }),

@@ -5,7 +5,7 @@ import { journalRecord } from '../../core/cluster/operation/journal.ts';
 import { SerialQueue } from '../../core/base/async/serial-queue.ts';
 import { tryDecodeJson, tryParseJson } from '../../core/base/protocol/decode.ts';
 
-/** The result of a safeguard step. `clusterId` is optional because older agents didn't record it. */
+/** The result of a safeguard step. `clusterId` is optional because earlier releases didn't record it. */
 const safeguardResultSchema = v.object({ file: v.string(), revision: v.number(), clusterId: v.optional(v.string()) });
 
 const closedOperationSchema = v.object({

@@ -11,7 +11,7 @@ import { messageOf } from '../../core/base/errors/failure.ts';
 import { isScheduledDefrag } from '../../core/cluster/operation/defrag.ts';
 import { replacesClusterData } from '../../core/cluster/operation/kinds.ts';
 import type { ConfigurationDraft, MemberHostState } from '../../core/cluster/operation/member-host.ts';
-import { type StoredOperation, type NodeState, agentCapabilities } from '../../core/cluster/operation/messages.ts';
+import { type StoredOperation, type NodeState } from '../../core/cluster/operation/messages.ts';
 import type { RelayReply, RelayRequest } from '../../core/cluster/operation/member-requests.ts';
 import type { PreflightReply, PreflightRequest } from '../../core/cluster/operation/needs.ts';
 import { stagedManifestsFolder } from '../../core/cluster/operation/paths.ts';
@@ -224,11 +224,6 @@ export class NodeOperationService implements NodeOperationContext {
     const { detached } = (await findDetachedData(cachedNode, this.root)) ?? {};
     return {
       ...nodeState,
-      capabilities: [...agentCapabilities],
-      // Older plugins read these flags instead of `capabilities`.
-      sharesBuild: true,
-      checksGmac: true,
-      holdsWithoutRuntime: true,
       kubernetesCas: await readKubernetesCaIdentities(cachedNode),
       needsKubeletClientGrant: await needsKubeletClientGrant(nodeState.apiServer, cachedNode.root),
       enrolled: fences.isEnrolled(),

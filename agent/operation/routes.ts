@@ -1,5 +1,4 @@
 import { join } from 'node:path';
-import * as v from 'valibot';
 import { agentApi } from '../../core/api/routes/agent.ts';
 import type { EndpointAddress } from '../../core/api/routes/endpoint.ts';
 import { memberApi } from '../../core/api/routes/members.ts';
@@ -16,7 +15,6 @@ import type {
 } from '../../core/cluster/operation/messages.ts';
 import { allSteps, type NodeStep, type Plan } from '../../core/cluster/operation/plan.ts';
 import { operationStateOf } from '../../core/cluster/operation/state.ts';
-import { decodeInstructions } from '../../core/cluster/operation/unknown-fields.ts';
 import { readFileWithReusedBuffer } from '../../core/base/protocol/block-buffers.ts';
 import { readBlocks } from '../../core/base/protocol/block-reader.ts';
 import { failureToRecord } from '../../core/base/protocol/failure-record.ts';
@@ -77,14 +75,14 @@ export function operationRoutes(
     }),
 
     route(operationApi.open, async (request) => {
-      const newPlan = await readPlan(request, node);
+      const newPlan = await request.json();
       if (!newPlan.nodes.includes(node)) {
         throw new Failure({ reason: 'wrong-node', what: `operation ${newPlan.id} does not involve this node`, node });
       }
       const liftsFence = allSteps(newPlan).some((step) => step.node === node && step.does.kind === 'lift-fence');
       if (!liftsFence) operations.fenceEnforcer.assertNotFenced();
       const wasNewlyOpened = await operations.changeQueue.run(() => store.begin(newPlan));
-      return { taken: wasNewlyOpened, isWhole: request.query.isStrict };
+      return { taken: wasNewlyOpened };
     }),
 
     { endpoint: operationApi.byId, handle: (request) => handleOperationRequest(operations, coordinator, request) },
@@ -99,13 +97,6 @@ export function operationRoutes(
       return { node, kept: deleted, needed: stillNeededFailures.map((failure) => failureToRecord(failure, node)) };
     }),
   ];
-}
-
-async function readPlan(
-  { raw, query: { isStrict } }: EndpointRequest<typeof operationApi.open>,
-  node: string,
-): Promise<Plan> {
-  return decodeInstructions(operationApi.open.body, await raw.json(v.unknown()), { what: 'plan', node, isStrict });
 }
 
 /** Handles the requests under `/v1/operations/ID/`. */
@@ -199,7 +190,7 @@ function openOperationRoutes(operations: NodeOperationService, operation: Stored
     }),
 
     route(operationApi.replacePlan, async (request) => {
-      const newPlan = await readPlan(request, node);
+      const newPlan = await request.json();
       if (newPlan.id !== id || !newPlan.nodes.includes(node)) throw unknownRequestFailure(`PUT plan of ${newPlan.id}`);
       await operations.changeQueue.run(() => runner.queue.run(() => store.replacePlan(newPlan)));
       return await store.read(id);

@@ -18,8 +18,8 @@ interface Fact {
   /** The lowest role that may request this fact. Use `read-only` only for facts that never contain secrets. */
   readonly role: RequiredRole;
   /**
-   * What this fact checks. Completes the message "doctor could not check ...", which is shown if the agent is too old
-   * to report the fact.
+   * What this fact checks. Completes the message "doctor could not check ...", which is shown if the fact
+   * can't be read.
    */
   readonly checks?: string;
   readonly timeoutMs?: number;
@@ -27,7 +27,7 @@ interface Fact {
   readonly supportsAnyEtcd?: true;
   /** Set if the fact is expensive to collect. `doctor` then requests it only after finding a problem. */
   readonly isExpensive?: true;
-  /** Serves just this fact, even on older agents that lack `inspectionApi.facts`. New facts don't need one. */
+  /** The endpoint whose handler collects the fact. New facts don't need one. */
   readonly endpoint?: EndpointAddress;
 }
 

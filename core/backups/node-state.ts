@@ -155,10 +155,10 @@ export const backupChainStatus = v.object({
   /** A hash of the recipients that this node would encrypt to. */
   recipients: v.optional(v.string()),
   questions: v.optional(v.array(storeQuestion)),
-  /** For older versions: a recent backup that another copy of this cluster has written. */
+  /** Only in checks that earlier releases stored: a recent backup that another copy of this cluster has written. */
   otherWriter: v.optional(v.object({ name: v.string(), node: v.string() })),
   /**
-   * For older versions: recent backups that aren't in this node's history, and that claim to come from a node that
+   * Only in those too: recent backups that aren't in this node's history, and that claim to come from a node that
    * can't be reached.
    */
   unclaimed: v.optional(

@@ -109,7 +109,7 @@ export function newerKeyStep(schedule: string, recipients: readonly string[]): A
 }
 
 /**
- * The questions from a store check. Older agents report only other writers, so those reports are converted to `rival`
+ * The questions from a store check. A check that an earlier release stored names only other writers, which are converted to `rival`
  * questions, which have no IDs for `--accept`.
  */
 function questionsFromCheck({ questions, otherWriter, unclaimed = [] }: BackupChainStatus): readonly StoreQuestion[] {

@@ -7,7 +7,6 @@ import { asFailure, Failure, isOneOf } from '../../core/base/errors/failure.ts';
 import { connectionCauseOf } from '../../core/base/errors/system-errors.ts';
 import type { AgentReport, MembersReply } from '../../core/base/protocol/messages.ts';
 import { isAuthErrorText, authRequiredDetails } from '../../core/base/protocol/auth-required.ts';
-import { isAgentTooOld } from '../../core/base/protocol/older-agents.ts';
 import type { AgentSession } from '../connect/agent/agent-session.ts';
 import { withAgentSession } from '../connect/agent/first-answer.ts';
 import type { ClusterNodeInfo, ClusterConnection } from '../connect/agent/connection.ts';
@@ -42,7 +41,7 @@ export async function fetchMembers(session: AgentSession, signal: AbortSignal): 
   return reply;
 }
 
-/** Undefined if the request fails, for example because the agent is too old to support it. */
+/** Undefined if the request fails. */
 export async function fetchAccessState(session: AgentSession, signal: AbortSignal): Promise<AccessState | undefined> {
   return session.ask(accessApi.state.request(), { timeoutMs: memberListTimeoutMs, signal }).catch(() => undefined);
 }
@@ -87,8 +86,5 @@ export function noAnswerFailure(error: unknown, node: string, timeoutMs = report
  * the node has nothing to check.
  */
 export function isCheckFailure(failure: Failure): boolean {
-  return (
-    !isAgentTooOld(failure) &&
-    !isOneOf(failure.reason, 'role-forbids', 'etcd-external', 'etcd-not-found', 'needs-node', 'not-enrolled')
-  );
+  return !isOneOf(failure.reason, 'role-forbids', 'etcd-external', 'etcd-not-found', 'needs-node', 'not-enrolled');
 }

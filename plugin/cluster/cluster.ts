@@ -27,7 +27,6 @@ import {
   type MemberStatus,
   type SelfCheck,
 } from '../../core/base/protocol/messages.ts';
-import { isAgentTooOld } from '../../core/base/protocol/older-agents.ts';
 import { programBuild } from '../../core/base/versions/version.ts';
 import { type ClusterConnection, type ClusterNodeInfo, shouldAgentsBeEnrolled } from '../connect/agent/connection.ts';
 import type { BrokenLink } from './agent-links.ts';
@@ -57,7 +56,7 @@ export type InspectedNode = { readonly [Name in Exclude<FactName, 'state'>]?: Fa
   readonly hash?: KeySpaceHash | undefined;
   /** What the agent has noticed about its own member. Only `status` asks for it, instead of `details` and `data`. */
   readonly selfCheck?: SelfCheck | undefined;
-  /** The agent's build. Older agents report only their version. Absent if unknown. */
+  /** The agent's build. Absent if unknown. */
   readonly agentVersion?: string | undefined;
   /** Set if this machine remembers a fence of the node, which its agent has never heard of. */
   readonly missedFence?: MissedFence | undefined;
@@ -133,7 +132,7 @@ interface InspectionResults {
   /** Backup files found by searching the nodes. Absent if the nodes were not searched. */
   readonly foundBackups?: {
     readonly nodes: readonly (FoundBackupsReply & { readonly node: string })[];
-    /** The nodes where the search failed. An agent that is too old to search is in `unsupportedChecks` instead. */
+    /** The nodes where the search failed. */
     readonly unsearched?: readonly { readonly node: string; readonly failure: Failure }[];
     /** The cluster's kube-system UID, or else the UIDs found in the nodes' files. Empty if unknown. */
     readonly clusterUids: readonly string[];
@@ -165,8 +164,6 @@ interface InspectionResults {
   readonly pluginVersion: string;
   /** Set by `doctor` while the cluster has a quorum. */
   readonly brokenLinks?: readonly BrokenLink[];
-  /** Set by `doctor`: what an agent is too old for. `check` completes "could not check ...". */
-  readonly unsupportedChecks?: readonly { readonly node: string; readonly check: string }[];
   /** Set by `doctor`: the control-plane machines in --ssh. */
   readonly sshLogins?: readonly string[] | undefined;
   /** Set by `doctor`: the machines in --ssh that don't answer, and aren't known nodes. */
@@ -279,11 +276,11 @@ export function withStates(cluster: Cluster, states: readonly NodeState[]): Clus
 }
 
 /**
- * Why the agent failed to provide a fact. A forbidden request, or an agent that is too old, doesn't count as a failure.
+ * Why the agent failed to provide a fact. A forbidden request doesn't count as a failure.
  */
 export function factFailure({ unread }: InspectedNode, name: FactName): Failure | undefined {
   const failure = unread[name];
-  return isAgentTooOld(failure) || failure?.reason === 'role-forbids' ? undefined : failure;
+  return failure?.reason === 'role-forbids' ? undefined : failure;
 }
 
 export function reachableNodes({ nodes }: Pick<Cluster, 'nodes'>): ReachableNode[] {

@@ -3,14 +3,13 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { isMemberDamaged } from '../../core/data/database/member-damaged.ts';
 import { Deadline } from '../../core/base/time/deadline.ts';
 import { inspectionApi } from '../../core/api/routes/inspection.ts';
-import { type FactName, facts, isFactName, timeoutMsOf, singleFactRequest } from '../../core/api/facts.ts';
+import { type FactName, facts, isFactName, timeoutMsOf } from '../../core/api/facts.ts';
 import { advise, Failure } from '../../core/base/errors/failure.ts';
 import { decode } from '../../core/base/protocol/decode.ts';
 import { failureFromRecord } from '../../core/base/protocol/failure-record.ts';
 import type { KeySpaceHash, NodeDetails } from '../../core/base/protocol/inspection.ts';
 import { parseJsonLines, truncatedResponseFailure } from '../../core/base/protocol/json-lines.ts';
 import type { MembersReply, EtcdProcess } from '../../core/base/protocol/messages.ts';
-import { isAgentTooOld, tooOldFailure } from '../../core/base/protocol/older-agents.ts';
 import { programVersion } from '../../core/base/versions/version.ts';
 import type { AgentSession } from '../connect/agent/agent-session.ts';
 import { openShortRequestSession, type ClusterConnection, getNodeByName } from '../connect/agent/connection.ts';
@@ -118,10 +117,9 @@ export async function inspect(
   };
   const readFacts = async (node: InspectedNode, names: readonly FactName[]): Promise<InspectedNode> => {
     if (names.length === 0) return node;
-    const answers = await getSession(node.name)
+    const { unread, ...values }: Answers = await getSession(node.name)
       .then((session) => fetchFacts(session, names, options))
       .catch((error: unknown) => ({ unread: fillFacts(names, noAnswerFailure(error, node.name, connectTimeoutMs)) }));
-    const { unread, ...values } = rejectWrongEtcd(answers, node.name, names, connection);
     const clearedFacts = fillFacts(names, undefined);
     return { ...node, ...clearedFacts, ...values, unread: { ...node.unread, ...clearedFacts, ...unread } };
   };
@@ -186,17 +184,6 @@ function chooseHashLimits(requests: readonly FactRequest[], { cachedCluster }: I
 
 function fillFacts<Value>(names: readonly FactName[], value: Value): { [Name in FactName]?: Value } {
   return Object.fromEntries(names.map((name) => [name, value]));
-}
-
-/** Discards the answers of an older agent that ignored --etcd and reported on the API server's etcd instead. */
-function rejectWrongEtcd(
-  answers: Answers,
-  node: string,
-  names: readonly FactName[],
-  { etcd }: ClusterConnection,
-): Answers {
-  const isWrongEtcd = etcd !== undefined && answers.details !== undefined && answers.details.otherEtcd !== etcd;
-  return isWrongEtcd ? { unread: fillFacts(names, tooOldFailure('otherEtcd', node)) } : answers;
 }
 
 /**
@@ -372,7 +359,10 @@ async function fetchFacts(session: AgentSession, names: readonly FactName[], opt
   const query = { checkTimeoutMs: checkStoresTimeoutMs, tryWrite: options.tryWrite };
   const pendingFacts = new Set(names);
   let answers: Answers = { unread: {} };
-  let sentMs = Date.now();
+  const sentMs = Date.now();
+  const recordFailure = (name: FactName, error: unknown) => {
+    answers = { ...answers, unread: { ...answers.unread, [name]: noAnswerFailure(error, node, timeoutMsOf(name)) } };
+  };
   const recordAnswer = async (name: FactName, read: () => unknown) => {
     pendingFacts.delete(name);
     try {
@@ -382,7 +372,7 @@ async function fetchFacts(session: AgentSession, names: readonly FactName[], opt
         answers = { ...answers, clock: answers.details && clockOffsetOf(answers.details, sentMs, Date.now()) };
       }
     } catch (error) {
-      answers = { ...answers, unread: { ...answers.unread, [name]: noAnswerFailure(error, node, timeoutMsOf(name)) } };
+      recordFailure(name, error);
     }
   };
   try {
@@ -402,15 +392,7 @@ async function fetchFacts(session: AgentSession, names: readonly FactName[], opt
     if (pendingFacts.size > 0) throw truncatedResponseFailure(errorContext.what, node);
   } catch (error) {
     signal.throwIfAborted();
-    const fetchFromLegacyRoute = (name: FactName) => {
-      // An older agent answers `role-forbids` if someone other than an administrator sends a request that it lacks.
-      if (!isAgentTooOld(error) && !isForbidden(error)) throw error;
-      const request = singleFactRequest(name, query);
-      if (request === undefined) throw tooOldFailure('fact', node, { what: `this agent is too old to report ${name}` });
-      return session.ask(request, { timeoutMs: timeoutMsOf(name), signal });
-    };
-    sentMs = Date.now();
-    await Promise.all([...pendingFacts].map((name) => recordAnswer(name, () => fetchFromLegacyRoute(name))));
+    for (const name of pendingFacts) recordFailure(name, error);
   }
   return answers;
 }

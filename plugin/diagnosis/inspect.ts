@@ -6,7 +6,6 @@ import { type FactName, factNames, facts, timeoutMsOf } from '../../core/api/fac
 import { Failure, catchFailure } from '../../core/base/errors/failure.ts';
 import { parseObjectKey } from '../../core/data/kubernetes/key-name.ts';
 import { addUnreadableExample, type UnreadableObjects } from '../../core/base/protocol/inspection.ts';
-import { isAgentTooOld } from '../../core/base/protocol/older-agents.ts';
 import { findBrokenLinks } from '../cluster/agent-links.ts';
 import { fetchClusterIdentifiers } from '../cluster/cluster-identifiers.ts';
 import {
@@ -68,14 +67,8 @@ const scanBudgetMs = { normal: 60_000, inTrouble: 10_000 };
  * Inspects the cluster for `doctor`. Checks the health of all nodes first, because the result decides which other facts
  * to request. Works with every access role.
  */
-export async function inspectForDiagnosis(baseConnection: ClusterConnection, options: Options): Promise<Cluster> {
+export async function inspectForDiagnosis(connection: ClusterConnection, options: Options): Promise<Cluster> {
   const { signal, progress, dead: deadNodes = [] } = options;
-  const unsupportedChecks: { node: string; check: string }[] = [];
-  const onUnknownRequest = (node: string, target: string) => {
-    const [path = ''] = target.split('?');
-    unsupportedChecks.push({ node, check: path === backupDiscoveryApi.search.path ? "the nodes' backups" : path });
-  };
-  const connection = { ...baseConnection, onUnknownRequest };
   const inspectHealth = () =>
     inspect(connection, healthFacts, { signal, connectTimeoutMs: quickConnectMs(connection) });
   const mayBeBusy = ({ name, unread }: InspectedNode) =>
@@ -87,7 +80,6 @@ export async function inspectForDiagnosis(baseConnection: ClusterConnection, opt
   const cluster = clusterOf({
     ...(await inspectInDepth(await withMissedRollbacks(health, connection, signal), connection, options)),
     deadNodes,
-    unsupportedChecks,
     sshLogins,
     unidentifiedMachines: connection.ssh?.unidentified,
   });
@@ -415,7 +407,7 @@ async function withFoundBackups(
   signal.throwIfAborted();
   const nodes = searchResults.flatMap(({ node, answer }) => (answer instanceof Failure ? [] : [{ node, ...answer }]));
   const unsearched = searchResults.flatMap(({ node, answer }) =>
-    answer instanceof Failure && !isAgentTooOld(answer) ? [{ node, failure: answer }] : [],
+    answer instanceof Failure ? [{ node, failure: answer }] : [],
   );
   const needsIdentifiers = uid === undefined && nodes.some(({ backups }) => backups.length > 0);
   const identifiers = needsIdentifiers ? await fetchClusterIdentifiers(connection, nodeNames, signal) : [];

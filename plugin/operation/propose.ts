@@ -23,7 +23,6 @@ import { assertOwnApiServerReturns } from './coordination/only-api-server.ts';
 import { unfencedWarnings } from './fences.ts';
 import { assertPreflightPasses, buildPreflightRequests, checkApiServerSettings } from './preflight.ts';
 import { isServingNow } from './serving-now.ts';
-import { assertAgentsUnderstand, withFencesForAgents } from './older-agents.ts';
 
 /** The inputs available to a repair while it plans. They include no terminal, because planning prints nothing. */
 export interface RepairSources extends Pick<CommandContext, 'environment' | 'signal'> {
@@ -213,7 +212,7 @@ async function reviewOperation(draft: OperationDraft, sources: RepairSources): P
   const { progress, signal } = sources;
   const consent = { ...sources.consent, ...draft.consent };
   const { plan: reviewedPlan, warnings } = review(
-    withInitialAssumptions(withFencesForAgents(plan, cluster.nodeStates), [...(sources.assumes ?? []), ...assumptions]),
+    withInitialAssumptions(plan, [...(sources.assumes ?? []), ...assumptions]),
     cluster,
     consent,
   );
@@ -226,7 +225,6 @@ async function reviewOperation(draft: OperationDraft, sources: RepairSources): P
     sources.cachedCluster === undefined ? checkApiServerSettings(connection, plan, signal) : [],
     sources.cachedCluster === undefined && isServingNow(draft, signal),
   ]);
-  await assertAgentsUnderstand(connection, reviewedPlan, signal);
   // Check now whether the plan would lock the user out, so that we refuse before the confirmation prompt.
   if (connection.hasOnlyApiServer === true) {
     assertOwnApiServerReturns(plan, connection);

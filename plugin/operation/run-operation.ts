@@ -46,8 +46,7 @@ export async function runOperation(options: RunOperationOptions & { readonly pla
     printReport({ plan, journals: new Map([['', records]]), isRecorded: false, terminal, format, elapsedMs });
     return exitCode.done;
   }
-  const openOperation = () =>
-    openOperationOnAgents(connection, plan, { nodes: nodesToOpen, by: plan.by, signal, mustUnderstand: true });
+  const openOperation = () => openOperationOnAgents(connection, plan, { nodes: nodesToOpen, by: plan.by, signal });
   const result = await executeOperation(options, { goal: 'done', nodes: nodesToClose, open: openOperation });
   const elapsedMs = Math.round(performance.now() - startMs);
   const report = (operation: MergedOperation) => reportUnfinished({ operation, goal: 'done', result }, options);

@@ -6,12 +6,10 @@ import { operationApi } from '../../core/api/routes/operations.ts';
 import { advise, catchFailure, Failure } from '../../core/base/errors/failure.ts';
 import type { OperationOutcome } from '../../core/cluster/operation/journal.ts';
 import type { operationsReply, StoredOperation } from '../../core/cluster/operation/messages.ts';
-import { plan as planSchema, type Plan } from '../../core/cluster/operation/plan.ts';
-import { decode } from '../../core/base/protocol/decode.ts';
+import type { Plan } from '../../core/cluster/operation/plan.ts';
 import { askAgent, askEachNode } from '../connect/agent/ask-agents.ts';
 import { getNodeByName, openSession, type ClusterConnection } from '../connect/agent/connection.ts';
 import { assertCanStopCoordinator } from './coordination/candidates.ts';
-import { assertEarlyAgentUnderstands, explainPlanRefusal } from './older-agents.ts';
 
 /** The connections that this plugin uses when it is the coordinator. */
 export function agentConnectionsOf(connection: ClusterConnection): AgentConnections {
@@ -26,7 +24,7 @@ export function agentConnectionsOf(connection: ClusterConnection): AgentConnecti
 
 /**
  * Opens the operation on all nodes, in name order. If a node refuses, closes the operation again on the other nodes.
- * @throws {Failure} the node's refusal; `agent-too-old`.
+ * @throws {Failure} the node's refusal.
  */
 export async function openOperationOnAgents(
   connection: ClusterConnection,
@@ -35,22 +33,11 @@ export async function openOperationOnAgents(
     nodes,
     by: requestedBy,
     signal,
-    mustUnderstand = false,
-  }: {
-    readonly nodes: readonly string[];
-    readonly by: string;
-    readonly signal: AbortSignal;
-    /**
-     * If true, each agent must understand every field of the plan, because it will run the plan. A rollback doesn't
-     * need this: it opens the operation only on nodes that have nothing to undo.
-     */
-    readonly mustUnderstand?: boolean;
-  },
+  }: { readonly nodes: readonly string[]; readonly by: string; readonly signal: AbortSignal },
 ): Promise<void> {
   const possiblyOpenNodes = new Set<string>();
   const confirmedNodes: string[] = [];
-  const body = stripUnknownFields(plan);
-  const request = operationApi.open.request({ query: { isStrict: mustUnderstand }, body });
+  const request = operationApi.open.request({ body: plan });
   signal.throwIfAborted();
   try {
     for (const node of nodes.toSorted()) {
@@ -61,13 +48,10 @@ export async function openOperationOnAgents(
       const reply = await catchFailure(
         askAgent(connection, getNodeByName(connection, node), request, new AbortController().signal),
       );
-      if (reply instanceof Failure) throw explainPlanRefusal(reply, node);
+      if (reply instanceof Failure) throw reply;
       if (reply.taken) confirmedNodes.push(node);
       else possiblyOpenNodes.delete(node);
       signal.throwIfAborted();
-      if (mustUnderstand && reply.isWhole !== true) {
-        await assertEarlyAgentUnderstands(connection, node, body, signal);
-      }
     }
   } catch (error) {
     const closeFailures = await closeOperationOnAgents(
@@ -93,14 +77,6 @@ export async function openOperationOnAgents(
   }
 }
 
-/**
- * Strips the fields that aren't in the plan schema. Planners copy whole objects from the inspection, and those may have
- * extra fields.
- */
-function stripUnknownFields(plan: Plan): Plan {
-  return decode(planSchema, plan, { what: 'the plan' });
-}
-
 /** Sends the updated plan to nodes that have an older version of it. */
 export async function updatePlanOnNodes(
   connection: ClusterConnection,
@@ -108,11 +84,7 @@ export async function updatePlanOnNodes(
   nodes: readonly string[],
   signal: AbortSignal,
 ): Promise<void> {
-  const request = operationApi.replacePlan.request({
-    params: { id: plan.id },
-    query: { isStrict: true },
-    body: stripUnknownFields(plan),
-  });
+  const request = operationApi.replacePlan.request({ params: { id: plan.id }, body: plan });
   for (const node of nodes.toSorted()) await askAgent(connection, getNodeByName(connection, node), request, signal);
 }
 

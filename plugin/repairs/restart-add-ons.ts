@@ -1,5 +1,4 @@
 /** Extends a plan to restart static pods, such as kube-vip, when it replaces a file that they read. Pure. */
-import { advise } from '../../core/base/errors/failure.ts';
 import type { NodeState } from '../../core/cluster/operation/messages.ts';
 import { allSteps, type NodeStep, type Phase, type Plan } from '../../core/cluster/operation/plan.ts';
 
@@ -33,23 +32,7 @@ export function withAddOnRestarts(plan: Plan, nodeStates: readonly NodeState[]):
       containerNames.size === 0 ? phase.what : `${phase.what}; restart ${[...containerNames].join(', ')}`.slice(0, 300);
     return { ...phase, what, steps };
   });
-  const oldAgentNodes = nodeStates.filter(({ node, addOns }) => addOns === undefined && plan.nodes.includes(node));
-  const staticPodNodes = nodeStates.filter(
-    ({ node, workloads }) =>
-      workloads.some(({ by }) => by === 'static-pod') && replacingSteps.some((step) => step.node === node),
-  );
-  if (oldAgentNodes.length === 0 || staticPodNodes.length === 0) return { ...plan, phases };
-  const manualFollowUp = {
-    what: `the agent on ${formatNodeNames(oldAgentNodes)} is too old to restart other static pods, such as kube-vip; on ${formatNodeNames(staticPodNodes)}, restart each one that mounts a replaced file`,
-    next: advise`$ crictl stop $(crictl ps -q --name NAME)`,
-  };
-  // Add no restarts at all: every node gets the whole plan, and an older agent would refuse a plan with restarts, even
-  // if they are for another node.
-  return { ...plan, aftermath: [manualFollowUp, ...(plan.aftermath ?? [])] };
-}
-
-function formatNodeNames(states: readonly NodeState[]): string {
-  return states.map(({ node }) => node).join(', ');
+  return { ...plan, phases };
 }
 
 function replacedFiles({ does }: NodeStep): readonly string[] {

@@ -2,12 +2,11 @@ import { SnapshotCompactor } from '../../core/backups/compact.ts';
 import type { SnapshotExamination } from '../../core/backups/examine.ts';
 import type { FetchRequest } from '../../core/backups/fetch-messages.ts';
 import { fetchApi } from '../../core/api/routes/fetch.ts';
-import { Failure, messageOf } from '../../core/base/errors/failure.ts';
+import { Failure, messageOf, formatFailureSummary } from '../../core/base/errors/failure.ts';
 import { openFile } from '../../core/base/files/source.ts';
 import type { ScannedRevision } from '../../core/data/keyspace/newest-first.ts';
 import type { SortedKeys } from '../../core/data/keyspace/sorted-keys.ts';
 import { once } from '../../core/base/async/once.ts';
-import { whyAgentFailed } from '../../core/base/protocol/older-agents.ts';
 import type { ClusterNodeInfo, ClusterConnection } from '../connect/agent/connection.ts';
 import { PrivateTempDirectory } from '../snapshot-files/private-folder.ts';
 import { parseSnapshotLocation } from '../stores/location.ts';
@@ -141,5 +140,5 @@ async function tryDownloadToNode(backup: TrustedBackup, options: Options): Promi
 }
 
 export function relayedTransferNote(node: string, failure: Failure): string {
-  return `The backup goes through this machine, because ${node} cannot fetch it: ${whyAgentFailed(failure)}`;
+  return `The backup goes through this machine, because ${node} cannot fetch it: ${formatFailureSummary(failure)}`;
 }

@@ -23,10 +23,7 @@ export const areas: Readonly<Record<string, Area>> = {
     ],
   },
   'plan-checks': {
-    sources: ['agent/operation/{verify,needs}.ts', 'core/cluster/operation/unknown-fields.ts'],
-    tests: [
-      'test/agent/operation/{verify,verify-log}.test.ts',
-      'test/plugin/operation/{agent-checks,older-agents}.test.ts',
-    ],
+    sources: ['agent/operation/{verify,needs}.ts'],
+    tests: ['test/agent/operation/{verify,verify-log}.test.ts', 'test/plugin/operation/agent-checks.test.ts'],
   },
 };

@@ -40,7 +40,7 @@ import { readNamedSnapshot, type StoredSnapshot } from '../retain.ts';
 import { findPrefixes } from './find-prefixes.ts';
 import { assessBackupChain, type BackupChainInputs, type BackupChainAssessment } from './assess-chain.ts';
 import { whyLatestNeedsOtherKey } from './latest-key.ts';
-import { toLegacyFields, LineChecker, type BackupCheckContext } from './line-checks.ts';
+import { LineChecker, type BackupCheckContext } from './line-checks.ts';
 import {
   wasRestoredSince,
   whyNoBundle,
@@ -291,7 +291,6 @@ export class BackupChainChecker {
         storedBytes: schedule.keep.totalBytes === undefined ? undefined : assessment.storedBytes,
         gone: deletedNames.length === 0 ? undefined : deletedNames,
         outdated: why === undefined ? bundleDefect && { ...bundleDefect, since } : { ...outdated, why, since },
-        ...toLegacyFields(questions),
       }),
     };
     this.#lastChecks.set(schedule.name, check);

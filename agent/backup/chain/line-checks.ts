@@ -1,5 +1,5 @@
 import { setImmediate } from 'node:timers/promises';
-import type { StoreQuestion, BackupChainStatus } from '../../../core/backups/node-state.ts';
+import type { StoreQuestion } from '../../../core/backups/node-state.ts';
 import type { ScheduleRecord } from '../../../core/backups/schedule.ts';
 import { whyNotSigned, type SnapshotOwner } from '../../../core/backups/retention/ownership.ts';
 import { isAnswered, shrinkId } from '../../../core/data/snapshot/answers.ts';
@@ -218,19 +218,4 @@ export class LineChecker {
     await setImmediate();
     return isSigned;
   }
-}
-
-/** Converts the questions to the status fields that older plugins and agents read. */
-export function toLegacyFields(
-  questions: readonly StoreQuestion[],
-): Pick<BackupChainStatus, 'otherWriter' | 'unclaimed'> {
-  const copyQuestions = questions.filter(({ kind, isSigned }) => isSigned && (kind === 'rival' || kind === 'set-back'));
-  const copyQuestion = copyQuestions.find(({ isSilent }) => isSilent !== true);
-  const unclaimed = copyQuestions.flatMap(({ name, node, writer, number = 0, isSilent }) =>
-    isSilent === true && writer !== undefined ? { name, node, writer, number } : [],
-  );
-  return {
-    otherWriter: copyQuestion && { name: copyQuestion.name, node: copyQuestion.node },
-    unclaimed: unclaimed.length === 0 ? undefined : unclaimed,
-  };
 }

@@ -1,6 +1,5 @@
 import { join } from 'node:path';
 import { Readable } from 'node:stream';
-import * as v from 'valibot';
 import type { AgentConnections } from '../../../core/api/coordination/agents.ts';
 import { Deadline } from '../../../core/base/time/deadline.ts';
 import { ignoringReply } from '../../../core/api/routes/endpoint.ts';
@@ -17,7 +16,6 @@ import {
 import type { StoredOperation } from '../../../core/cluster/operation/messages.ts';
 import type { Plan } from '../../../core/cluster/operation/plan.ts';
 import { operationStateOf } from '../../../core/cluster/operation/state.ts';
-import { decodeInstructions } from '../../../core/cluster/operation/unknown-fields.ts';
 import { decodeJson } from '../../../core/base/protocol/decode.ts';
 import { failureFromRecord, failureToRecord } from '../../../core/base/protocol/failure-record.ts';
 import { SerialQueue } from '../../../core/base/async/serial-queue.ts';
@@ -98,7 +96,7 @@ export class OperationCoordinator {
     };
   }
 
-  /** Checks the claim in a request. Older plugins send none. @throws {Failure} `taken-over`. */
+  /** Checks the claim in a request. An agent that closes its own operation sends none. @throws {Failure} `taken-over`. */
   async assertClaim(id: string, claim: CoordinatorClaim | undefined): Promise<void> {
     if (claim !== undefined) await this.#acceptClaim(id, claim);
   }
@@ -120,9 +118,8 @@ export class OperationCoordinator {
         return await store.read(plan.id);
       }),
 
-      route(coordinatorApi.startJob, async ({ raw, query: { isStrict } }) => {
-        const body = await raw.json(v.unknown());
-        const job = decodeInstructions(coordinatorApi.startJob.body, body, { what: 'job', node, isStrict });
+      route(coordinatorApi.startJob, async (request) => {
+        const job = await request.json();
         assertNotRollingBack(job);
         if (!closed) await this.#startQueue.run(() => this.#start(plan, job));
         return {};

@@ -35,13 +35,7 @@ import {
   textParam,
 } from './query.ts';
 
-/**
- * Makes the agent reject a plan or job with unknown fields. This is opt-in, because older plugins send fields that were
- * never part of any schema.
- */
-const strictParam = flagParam('whole');
-
-/** The sender's claim to coordinate. Older plugins send none, and older agents ignore it. */
+/** The sender's claim to coordinate. */
 export const claimParam: QueryParam<CoordinatorClaim> = {
   write: ({ term, by }) => encodePairs({ term, by }),
   read: (search) =>
@@ -82,7 +76,6 @@ export const operationApi = {
     method: 'POST',
     path: '/v1/operations',
     role: 'admin',
-    query: { isStrict: strictParam },
     body: plan,
     reply: operationOpenedReply,
   }),
@@ -158,7 +151,6 @@ export const operationApi = {
     method: 'PUT',
     path: '/v1/operations/:id/plan',
     role: 'admin',
-    query: { isStrict: strictParam },
     body: plan,
     reply: storedOperation,
   }),
@@ -221,7 +213,6 @@ export const coordinatorApi = {
     method: 'POST',
     path: '/v1/operations/:id/coordinator/job',
     role: 'admin',
-    query: { isStrict: strictParam },
     body: coordinatorJob,
     reply: emptyMessage,
   }),
@@ -255,7 +246,7 @@ export const coordinatorApi = {
 
 const deletionQuery = {
   operationIds: listParam('operation'),
-  // The remaining parameters describe the live cluster. Older plugins don't send them.
+  // The remaining parameters describe the live cluster.
   revision: countParam('served', { maxDigits: 15 }),
   members: countParam('members', { maxDigits: 15 }),
   clusters: listParam('cluster'),

@@ -69,7 +69,7 @@ function findBackupsTooOldForGrace(
 }
 
 /**
- * Whether a week of grace began between two backups. A restore with another tool starts no timeline, and older agents
+ * Whether a week of grace began between two backups. A restore with another tool starts no timeline, and earlier releases
  * record only the timeline.
  */
 function followsDecision(backup: BackupLineage | undefined, previous: BackupLineage | undefined): boolean {

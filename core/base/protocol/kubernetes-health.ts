@@ -161,8 +161,6 @@ export const kubernetesHealth = v.object({
   configuredVersion: v.optional(v.string()),
   /** Absent unless kubeadm runs etcd, and from older agents. */
   kubeadmEtcd: v.optional(kubeadmEtcd),
-  /** The components whose ClusterRoleBinding is missing. Kept for older builds that don't support `checks`. */
-  lostBindings: v.optional(v.array(v.picklist(leaderRoles))),
   /** Why the webhooks or leases could not be read. */
   unchecked: v.optional(v.string()),
   isCutShort,

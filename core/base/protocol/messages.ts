@@ -8,7 +8,6 @@ import type { Reason } from '../errors/reasons.ts';
 import { redactMessage } from '../text/redact.ts';
 import { watchedMember } from './former-members.ts';
 import { nodeName, operationId } from './names.ts';
-import { withDecodedTimeout } from './older-agents.ts';
 import { nonNegativeInt, hexId, sha256, quotedText } from './values.ts';
 
 /** The failures whose `why` quotes a log or a file, and so must be redacted. */
@@ -36,7 +35,6 @@ export const failureRecord = v.pipe(
     exit: v.optional(v.number()),
     timedOut: v.optional(v.boolean()),
   }),
-  v.transform((record) => withDecodedTimeout(record)),
   v.transform((record) =>
     record.why !== undefined && reasonsNeedingRedaction.has(record.reason)
       ? { ...record, why: redactMessage(record.why) }

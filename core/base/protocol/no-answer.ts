@@ -1,7 +1,7 @@
 /** How an agent reports that a call to etcd has timed out. */
 import type { FailureDetails } from '../errors/failure.ts';
 
-/** We recognize this error by its code. Older plugins match the start of its text. */
+/** We recognize this error by its code. */
 export function noAnswerError(timeoutMs: number): Error {
   return Object.assign(new Error(`no answer within ${timeoutMs / 1000} s`), { code: 'ETIMEDOUT' });
 }

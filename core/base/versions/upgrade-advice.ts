@@ -10,11 +10,8 @@ export function upgradeOverSshStep(sshDestinations: readonly string[]): AdviceSt
   return { args: ['install', '--ssh', sshDestinations.join(',')] };
 }
 
-/** Advice to upgrade the agents, for when we don't know whether the API server works. */
-export const upgradeAgentsAdvice: Message = joinAdvice([
-  { note: 'upgrade the agents', args: ['install'] },
-  { when: 'if the API server is down', ...upgradeOverSshStep(['root@NODE', 'root@NODE']) },
-]);
+/** For callers that don't know what has deployed the agents, or whether the API server works. */
+export const upgradeAgentsAdvice: Message = joinAdvice([{ note: 'see how to upgrade the agents', args: ['version'] }]);
 
 /** Advice for when the agents are newer than the plugin. Running `install` would downgrade them. */
 export const upgradePluginAdvice = "upgrade this plugin to the agents' build";

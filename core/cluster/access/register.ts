@@ -134,7 +134,7 @@ export const agentRegistry = v.object({
   nodes: v.pipe(v.array(nodeRecord), v.maxLength(1_000)),
   certificates: v.pipe(v.array(certificateRecord), v.maxLength(10_000)),
   revocations: v.pipe(v.array(revocationRecord), v.maxLength(10_000)),
-  /** Absent if there has never been a fence, to match the registries of older agents that don't support fences. */
+  /** Absent if there has never been a fence, to match the registries of earlier releases that don't support fences. */
   fences: v.optional(v.pipe(v.array(fenceRecord), v.maxLength(1_000))),
   formerMembers: v.optional(v.pipe(v.array(formerMemberRecord), v.maxLength(1_000))),
   /** Contains credentials, so only agents may see it; see `redactedRegistry`. */
@@ -206,7 +206,7 @@ const maxExpiredCertificates = 1_000;
  */
 const expiryClockSkewMarginMs = 2 * 24 * 3_600_000;
 /**
- * The `expiresAt` of a permanent revocation. Older agents drop a revocation some time after its `expiresAt`, so this
+ * The `expiresAt` of a permanent revocation. Earlier releases drop a revocation some time after its `expiresAt`, so this
  * date makes them keep it.
  */
 const endOfTime = '9999-12-31T00:00:00.000Z';
@@ -403,7 +403,7 @@ function pickWithdrawn(a: FormerMemberRecord, b: FormerMemberRecord): FormerMemb
   return a.isWithdrawn === true ? a : b;
 }
 
-/** Prefers the longer record, because a field may have been added, or dropped by an older agent. */
+/** Prefers the longer record, because a field may have been added, or dropped by an earlier release. */
 function pickLonger<Item>(a: Item, b: Item): Item {
   const [length, otherLength] = [JSON.stringify(a).length, JSON.stringify(b).length];
   if (length === otherLength) return breakTie(a, b);

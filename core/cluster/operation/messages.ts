@@ -31,11 +31,7 @@ export const storedOperation = v.object({
 export type StoredOperation = v.InferOutput<typeof storedOperation>;
 
 /** `taken` is false if the operation was already open. */
-export const operationOpenedReply = v.object({
-  taken: v.boolean(),
-  /** Set if the agent has checked that it knows every field of the plan. */
-  isWhole: v.optional(v.boolean()),
-});
+export const operationOpenedReply = v.object({ taken: v.boolean() });
 
 /** The node's operations, newest first. Paginated if `?after=` is given. */
 export const operationsReply = v.object({
@@ -224,12 +220,6 @@ export const nodeStateReply = v.object({
   inPod: v.optional(v.string()),
   /** Set if Helm or another tool has deployed this agent. */
   isDeclared: v.optional(v.boolean()),
-  /** The optional features that this agent supports. Use `agentCan` to test for a feature. */
-  capabilities: v.optional(v.array(v.string())),
-  /** These three capabilities predate the `capabilities` list, so each has its own field. */
-  sharesBuild: v.optional(v.boolean()),
-  checksGmac: v.optional(v.boolean()),
-  holdsWithoutRuntime: v.optional(v.boolean()),
   /** The version in the image tag of the API server's manifest, such as `1.34.3`. */
   kubernetesVersion: v.optional(v.string()),
   /**
@@ -248,7 +238,7 @@ export const nodeStateReply = v.object({
  */
 export type NodeState = NodeStateReply & {
   readonly data?: NodeData | undefined;
-  /** Why `data` could not be read. Not set if the agent is simply too old to provide it. */
+  /** Why `data` could not be read. */
   readonly noData?: Pick<FailureRecord, 'what' | 'why'> | undefined;
   readonly process?: EtcdProcess | undefined;
   /** The kube-system UID of the cluster that the agents were installed for. */
@@ -262,26 +252,6 @@ export type NodeStateReply = v.InferOutput<typeof nodeStateReply>;
 
 /** A state whose workloads and obstacles may be unknown. */
 export type PartialNodeState = Pick<NodeState, 'node'> & Partial<NodeState>;
-
-/** The features that this version of the agent supports, but that older agents may lack. */
-export const agentCapabilities = [
-  // `whileArriving` and `shared` in the steps of a restore.
-  'sharesBuild',
-  // `gmac` in a `receive` step.
-  'checksGmac',
-  // `withoutRuntime` in a `stop` step.
-  'holdsWithoutRuntime',
-  // `watch` in a `fence` step, and `hasAgent` in a plan's `leftOut`.
-  'watchesFormerMembers',
-  // `releasesLeases` in a `start` step.
-  'releasesLeases',
-  // `isCutOff` in a plan's `leftOut`.
-  'knowsCutOffNodes',
-] as const;
-
-export function agentCan(state: NodeState, capability: (typeof agentCapabilities)[number]): boolean {
-  return state.capabilities?.includes(capability) ?? Reflect.get(state, capability) === true;
-}
 
 /** The files that operations moved aside on this node. */
 export const retainedDataReply = v.object({

@@ -87,7 +87,7 @@ export function ownPeerUrlProbes({ data, peerUrls = [] }: NodeObservation): Peer
   return data?.peers.filter(({ url }) => peerUrls.includes(url) || data.listenPeerUrls.includes(url)) ?? [];
 }
 
-/** Derives partial node data from the state of an older agent. Undefined if none of the data is readable. */
+/** Derives partial node data from a node's state, if its files weren't read. Undefined if none of the data is readable. */
 export function nodeDataFromState({ raft, remains, members, etcd }: PartialNodeState): NodeData | undefined {
   const revision = raft?.revision ?? remains?.database?.revision;
   const lastEntry = raft === undefined ? remains?.log?.last : (raft.lastEntry ?? { term: 0, index: raft.commitIndex });

@@ -140,7 +140,7 @@ export function decisionNow(history: Pick<BackupHistory, 'writers'>, nowMs: numb
 }
 
 /**
- * When the last restore, recovery, rebuild or adoption took effect. Older agents record only when an operation was
+ * When the last restore, recovery, rebuild or adoption took effect. Earlier releases record only when an operation was
  * planned, which can be days before it is done.
  */
 export function lastDecisionMs({ decided, timeline, rebuilt }: BackupHistory): number | undefined {
@@ -221,7 +221,7 @@ export function headOf({ heads }: BackupHistory, series: BackupSeries): BackupHe
  */
 export function isInHistory({ lineage, schedule, node, time }: SnapshotManifest, history: BackupHistory): boolean {
   if (lineage !== undefined) return lineage.number <= (history.writers[lineage.writer] ?? 0);
-  // Accept unnumbered backups, which come from older agents or from the plugin. The exception is a scheduled backup
+  // Accept unnumbered backups, which come from earlier releases or from the plugin. The exception is a scheduled backup
   // dated after its node's agent began numbering: that must come from a clone of the node that still runs an older
   // agent.
   const adoptedAt = schedule === undefined ? undefined : history.adopted[node];
@@ -286,7 +286,7 @@ function directAncestors(
 
 /**
  * Sorts the backups of one history, newest first. A backup always counts as newer than its ancestors. Other backups are
- * ordered by time, because agents that can't reach each other number their backups independently, and older agents
+ * ordered by time, because agents that can't reach each other number their backups independently, and earlier releases
  * don't number them at all.
  */
 export function sortByHistory<Entry extends ListedBackup>(entries: readonly Entry[]): DatedBackup<Entry>[] {

@@ -169,7 +169,7 @@ function splitIntoLines<Entry extends ListedBackup>(entries: readonly Entry[], i
     for (const { backups } of relatedLines) backups.push(entry);
     if (relatedLines.length === 0) unrelatedBackups.push(entry);
   }
-  // Assign the remaining backups by cluster name. Older agents and the plugin don't number their backups, so only the
+  // Assign the remaining backups by cluster name. Earlier releases and the plugin don't number their backups, so only the
   // name distinguishes a copy of the cluster from the original.
   for (const { entry } of sortByHistory(unrelatedBackups)) {
     const sameNameLines = linesWithSameName(entry);

@@ -45,7 +45,7 @@ const backupLineage = v.object({
   rebuiltAt: v.optional(v.string()),
   /** The last backup number before the latest restore, recovery or adoption, even one with another tool. */
   decidedAfter: v.optional(nonNegativeInt),
-  /** When the history's first backup was taken. Absent if an older agent took that backup. */
+  /** When the history's first backup was taken. Absent if an earlier release took that backup. */
   beganAt: v.optional(v.string()),
   /** The IDs of the owner's answers: see answers.ts. */
   accepted: v.optional(v.array(v.string())),
@@ -214,7 +214,7 @@ const manifestFieldsSchema = v.object({
       extra: v.optional(v.boolean()),
       /** The versions of the schedule and of its store, which let a node detect that it has missed a change. */
       versions: v.optional(v.object({ schedule: nonNegativeInt, store: nonNegativeInt, storeName: v.string() })),
-      /** For older agents: the sum of those versions. */
+      /** For earlier releases: the sum of those versions. */
       settings: v.optional(nonNegativeInt),
     }),
   ),

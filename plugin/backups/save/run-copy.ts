@@ -311,7 +311,7 @@ async function* withChecksumCheck(
 }
 
 /**
- * Refuses to encrypt a partly encrypted backup chain, as written by older agents. Encryption renames files, which would
+ * Refuses to encrypt a partly encrypted backup chain, as written by earlier releases. Encryption renames files, which would
  * break the references from the already encrypted backups to the unencrypted ones.
  */
 function partlyEncryptedFailure(name: string): Failure {

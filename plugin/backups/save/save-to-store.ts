@@ -5,7 +5,6 @@ import { openFile } from '../../../core/base/files/source.ts';
 import type { Reason } from '../../../core/base/errors/reasons.ts';
 import type { SnapshotManifest, NamedBackup } from '../../../core/data/snapshot/manifest.ts';
 import { parseStoreUrl, type StoreUrl } from '../../../core/backups/store/parse-store-url.ts';
-import { isAgentTooOld } from '../../../core/base/protocol/older-agents.ts';
 import { whyMemberOutsideCluster } from '../../cluster/choose-member.ts';
 import { formatNames, formatValue } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
@@ -102,7 +101,7 @@ async function saveThroughAgent(command: StoreSaveCommand, source: SaveSource): 
     });
   } catch (error) {
     if (!(error instanceof Failure) || flags.withPki === true) throw error;
-    if (!fallbackReasons.has(error.reason) && !isAgentTooOld(error)) throw error;
+    if (!fallbackReasons.has(error.reason)) throw error;
     progress.wait(`trying ${resolvedStore.title} from this machine`);
     const store = await openStoreDirectly(resolvedStore.config, signal);
     if (store instanceof Failure) throw error;

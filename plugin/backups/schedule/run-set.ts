@@ -15,7 +15,6 @@ import { advise, exitCode, Failure, type ExitCode, formatFailureSummary } from '
 import { once } from '../../../core/base/async/once.ts';
 import { validateStoreName } from '../../../core/backups/store/store-name.ts';
 import { formatDurationFlag } from '../../../core/base/time/time-flag.ts';
-import { isAgentTooOld } from '../../../core/base/protocol/older-agents.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
 import { askAnyAgent, askEachAgent } from '../../connect/agent/ask-agents.ts';
 import type { ClusterConnection } from '../../connect/agent/connection.ts';
@@ -240,7 +239,8 @@ export async function testNotifications(
   progress.end();
   const failureMessages: Message[] = [];
   for (const [node, reply] of replies) {
-    if (reply instanceof Failure) failureMessages.push(advise`${node} sent no test message: ${whyNotSent(reply)}`);
+    if (reply instanceof Failure)
+      failureMessages.push(advise`${node} sent no test message: ${formatFailureSummary(reply)}`);
     else if (reply.deliveries.length === 0) failureMessages.push(`${node} sent no test message: it is not updated yet`);
     else {
       for (const { to: target, why } of reply.deliveries) {
@@ -253,10 +253,4 @@ export async function testNotifications(
   for (const failure of failureMessages) terminal.note(advise`warning: ${failure}`);
   terminal.note(advise`Once that is fixed, test again: $ kubectl etcd schedule set ${scheduleName} --test-notify`);
   return exitCode.degraded;
-}
-
-function whyNotSent(failure: Failure): Message {
-  return isAgentTooOld(failure)
-    ? advise`its agent is older than this plugin. To update it: $ kubectl etcd install`
-    : formatFailureSummary(failure);
 }

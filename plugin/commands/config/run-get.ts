@@ -3,7 +3,6 @@ import { exitCode, Failure, type ExitCode } from '../../../core/base/errors/fail
 import { failureFromRecord } from '../../../core/base/protocol/failure-record.ts';
 import type { NodeDetails } from '../../../core/base/protocol/inspection.ts';
 import { settingNames, type SettingName } from '../../../core/base/protocol/settings.ts';
-import { tooOldFailure } from '../../../core/base/protocol/older-agents.ts';
 import { askEachAgent } from '../../connect/agent/ask-agents.ts';
 import type { CommandInput } from '../../connect/context.ts';
 import { resolveSettingName, formatSettingValue, valueInEffect } from '../../repairs/config/settings.ts';
@@ -61,7 +60,9 @@ function toMemberSettings(
       ? []
       : [failureFromRecord(etcdFailureRecord, node)];
   }
-  if (settings === undefined) return [tooOldFailure('settings', node)];
+  if (settings === undefined) {
+    return [new Failure({ reason: 'protocol-mismatch', what: 'the agent reports no settings', node })];
+  }
   const file = etcd.configFile ?? etcd.environmentFile ?? etcd.source;
   return [{ node, file, version: member?.status.version ?? fallbackVersion, values: settings.values }];
 }

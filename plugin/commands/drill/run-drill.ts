@@ -1,7 +1,6 @@
 import type { DrillReport } from '../../../core/backups/drill-messages.ts';
 import { exitCode, type ExitCode } from '../../../core/base/errors/failure.ts';
 import { once } from '../../../core/base/async/once.ts';
-import { tooOldFailure } from '../../../core/base/protocol/older-agents.ts';
 import { drillSnapshot } from '../../backups/drill.ts';
 import type { CommandContext, CommandInput } from '../../connect/context.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
@@ -21,7 +20,6 @@ export async function runDrill(
   using progress = new Progress(terminal, 'connecting to the cluster');
   const report = await drillSnapshot(snapshotRef, { flags, context, open: once(options.open) }, progress);
   progress.end();
-  if (flags.apiServer === true && report.listed === undefined) throw tooOldFailure('drill', report.node);
   for (const resource of report.listed?.unchecked ?? []) {
     terminal.doubt(`${resource} was not checked: it needs its conversion webhook`);
   }

@@ -11,8 +11,6 @@ import { advise, Failure } from '../../../core/base/errors/failure.ts';
 import { ChunkQueue } from '../../../core/base/protocol/chunk-queue.ts';
 import { failureFromRecord } from '../../../core/base/protocol/failure-record.ts';
 import { sendChunk } from '../../../core/base/protocol/send-chunk.ts';
-import { decode } from '../../../core/base/protocol/decode.ts';
-import { isAgentTooOld, withUpgradeAdvice } from '../../../core/base/protocol/older-agents.ts';
 import { AgentConnection } from './agent-connection.ts';
 import { assertSameProtocol, protocolNumber } from '../../../core/base/protocol/protocol-number.ts';
 
@@ -37,7 +35,7 @@ export abstract class AgentSession implements Disposable {
   }
 
   /**
-   * Sends a request and decodes the JSON reply. If the agent is too old for it, older-agents.ts may answer instead.
+   * Sends a request and decodes the JSON reply.
    * @throws {Failure} any that the agent reports; `link-lost`; `agent-silent` after `timeoutMs`; `protocol-mismatch`.
    */
   async ask<Schema extends v.GenericSchema>(
@@ -50,11 +48,7 @@ export abstract class AgentSession implements Disposable {
       return await readReply(request, bytes, { node: this.node });
     } catch (error) {
       if (deadline.hasPassed) throw this.#timeoutFailure(options.timeoutMs);
-      if (!isAgentTooOld(error)) throw error;
-      const { answerForOlderAgent } = await import('./older-agents.ts');
-      const reply = await answerForOlderAgent(request, (olderRequest) => this.ask(olderRequest, options));
-      if (reply === undefined) throw error;
-      return decode(request.reply, reply, { what: "the agent's reply", node: this.node });
+      throw error;
     }
   }
 
@@ -128,7 +122,7 @@ export class RemoteSession extends AgentSession {
       // buffers as they read.
       if (headers['content-type']?.endsWith('json') !== true) this.#releaseConnection = undefined;
       if (headers[':status'] === 200) return { headers, bytes: body };
-      throw withUpgradeAdvice(failureFromRecord(await readErrorReply(body), this.node));
+      throw failureFromRecord(await readErrorReply(body), this.node);
     } catch (error) {
       stream.close();
       throw this.#rootCause(error, signal);

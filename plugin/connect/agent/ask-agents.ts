@@ -2,7 +2,6 @@ import type * as v from 'valibot';
 import { needsSameProtocol, type TimedRequest } from '../../../core/api/routes/endpoint.ts';
 import { advise, Failure, isOneOf } from '../../../core/base/errors/failure.ts';
 import type { Reason } from '../../../core/base/errors/reasons.ts';
-import { isAgentTooOld } from '../../../core/base/protocol/older-agents.ts';
 import { nodesWithAgent, openShortRequestSession, type ClusterNodeInfo, type ClusterConnection } from './connection.ts';
 import { Deadline } from '../../../core/base/time/deadline.ts';
 
@@ -20,13 +19,7 @@ export async function askAgent<Schema extends v.GenericSchema>(
   signal: AbortSignal,
 ): Promise<v.InferOutput<Schema>> {
   using session = await openShortRequestSession(connection, node, signal);
-  const { target, timeoutMs = defaultTimeoutMs } = request;
-  try {
-    return await session.ask(request, { timeoutMs, signal });
-  } catch (error) {
-    if (isAgentTooOld(error)) connection.onUnknownRequest?.(node.name, target);
-    throw error;
-  }
+  return await session.ask(request, { timeoutMs: request.timeoutMs ?? defaultTimeoutMs, signal });
 }
 
 /**

@@ -91,8 +91,6 @@ interface ConnectedCluster {
     /** The machines that don't answer, and aren't known as nodes. They may be workers, or nodes that have left. */
     readonly unidentified?: readonly string[];
   };
-  /** Called whenever `askAgent` fails because the agent is too old, even if the caller handles the failure. */
-  readonly onUnknownRequest?: (node: string, target: string) => void;
   /**
    * Returns an already open session, for nodes where opening a session is slow. Disposing of the result doesn't close
    * the shared connection.

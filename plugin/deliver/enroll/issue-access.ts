@@ -8,7 +8,6 @@ import { omitUndefined } from '../../../core/base/encoding/defined.ts';
 import { accessApi } from '../../../core/api/routes/access.ts';
 import type { BodyOf } from '../../../core/api/routes/endpoint.ts';
 import { advise, Failure, messageOf, refusalFailure, systemErrorCode } from '../../../core/base/errors/failure.ts';
-import { tooOldFailure } from '../../../core/base/protocol/older-agents.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
 import { accessFileVersion, type NetworkAccessFile } from '../../connect/agent/access-file-format.ts';
 import { askAnyAgent } from '../../connect/agent/ask-agents.ts';
@@ -64,8 +63,10 @@ export async function issueAccessFile(options: {
   };
   const reply = await askAnyAgent(connection, accessApi.issueCertificate.request({ body }), signal);
   if (readCertificate(reply.certificate).role !== certificateRoleNames[role]) {
-    throw tooOldFailure('roles', undefined, {
-      next: advise`update the agents: $ kubectl etcd install; then revoke that certificate, along with all other access files of its owner: $ kubectl etcd access revoke ${holder}`,
+    throw refusalFailure({
+      reason: 'protocol-mismatch',
+      what: `the agent issued a certificate with another role than ${role}, so it was not saved`,
+      next: advise`revoke it, along with all other access files of its owner: $ kubectl etcd access revoke ${holder}`,
     });
   }
   const { cluster, record } = reply;

@@ -1,9 +1,7 @@
 /** Rules for agents of another build, and for the checks that an agent couldn't make. */
 import { withCondition, type Advice } from '../../../core/base/errors/advice.ts';
-import { factNames, facts } from '../../../core/api/facts.ts';
 import { buildOrderText, upgradePluginAdvice } from '../../../core/base/versions/upgrade-advice.ts';
 import { compareBuilds } from '../../../core/base/versions/version.ts';
-import { isAgentTooOld } from '../../../core/base/protocol/older-agents.ts';
 import { reachableNodes, type Cluster } from '../../cluster/cluster.ts';
 import { hasReadyApiServer } from '../../cluster/control-plane.ts';
 import { describeApiServerView, adviceWithoutAgents } from '../../cluster/not-installed.ts';
@@ -11,38 +9,27 @@ import type { Finding, Rule } from '../finding.ts';
 import { upgradeSteps } from '../../cluster/upgrade-steps.ts';
 
 export const agentVersionMismatchRule: Rule = (cluster) => {
-  const { nodes, pluginVersion, unsupportedChecks = [] } = cluster;
-  const agents = nodes.map(({ name, unread, agentVersion = pluginVersion }) => {
-    const factChecks = factNames.flatMap((fact) => (isAgentTooOld(unread[fact]) ? (facts[fact].checks ?? []) : []));
-    const otherChecks = unsupportedChecks.filter(({ node }) => node === name).map(({ check }) => check);
-    const skippedChecks = [...new Set([...factChecks, ...otherChecks])].sort();
-    const order = compareBuilds(agentVersion, pluginVersion);
-    // An agent that doesn't support one of our requests must be older, even if its build ID doesn't show that.
-    return {
-      name,
-      agentVersion,
-      skippedChecks,
-      order: skippedChecks.length > 0 && order !== 'newer' ? 'older' : order,
-    };
-  });
+  const { nodes, pluginVersion } = cluster;
+  const agents = nodes.map(({ name, agentVersion = pluginVersion }) => ({
+    name,
+    agentVersion,
+    order: compareBuilds(agentVersion, pluginVersion),
+  }));
   const steps = upgradeAgentsSteps(cluster);
   const hasNewerAgent = agents.some(({ order }) => order === 'newer');
   return (['older', 'different', 'newer'] as const).flatMap((order): Finding[] => {
     const matchingAgents = agents.filter((agent) => agent.order === order);
     if (matchingAgents.length === 0) return [];
     const nodeNames = matchingAgents.map(({ name }) => name);
-    const skippedChecks = [...new Set(matchingAgents.flatMap((agent) => agent.skippedChecks))];
     const subject =
       nodeNames.length === 1 ? `the agent on ${nodeNames.join('')} is` : `the agents on ${nodeNames.join(', ')} are`;
-    const skippedChecksText =
-      skippedChecks.length === 0 ? '' : `, so doctor could not check ${skippedChecks.join(' or ')}`;
     const agentSteps =
       order === 'older' ? steps : steps.map((step) => withCondition('if this plugin is the newer build', step));
     return [
       {
         severity: 'warning',
         rule: 'agent-version',
-        what: `${subject} ${buildOrderText[order]} this plugin${skippedChecksText}`,
+        what: `${subject} ${buildOrderText[order]} this plugin`,
         where: nodeNames,
         evidence: matchingAgents.map(
           ({ name, agentVersion }) => `${name}: ${agentVersion}; this plugin: ${pluginVersion}`,
@@ -54,7 +41,7 @@ export const agentVersionMismatchRule: Rule = (cluster) => {
 };
 
 /** The steps that upgrade the agents that answer. */
-export function upgradeAgentsSteps(cluster: Cluster): Advice[] {
+function upgradeAgentsSteps(cluster: Cluster): Advice[] {
   const nodes = reachableNodes(cluster);
   const mayHaveApiServer = nodes.length === 0 || nodes.some(hasReadyApiServer);
   return upgradeSteps({

@@ -1,5 +1,4 @@
 /** Rules for static pod manifests. */
-import { decodeUnreadableFiles } from '../../../core/base/protocol/older-agents.ts';
 import { posix } from 'node:path';
 import { quotedCommand } from '../../../core/base/text/shell.ts';
 import { reachableNodes } from '../../cluster/cluster.ts';
@@ -65,7 +64,7 @@ export const unreadableManifestRule: Rule = (cluster) =>
   reachableNodes(cluster).flatMap(({ name, controlPlane, details: { manifests } }): Findings =>
     // Skip the node if every unreadable file is the manifest of a control-plane component. Those are reported
     // separately.
-    decodeUnreadableFiles(manifests ?? { unreadable: [] }).every((file) =>
+    (manifests?.unreadableFiles ?? manifests?.unreadable ?? []).every((file) =>
       controlPlane?.components.some(({ source }) => source === file),
     )
       ? []

@@ -6,7 +6,6 @@ import { Failure, formatFailureSummary, isOneOf } from '../../../core/base/error
 import { isMisconfigured } from '../../../core/base/protocol/control-plane.ts';
 import { recordedAdvice } from '../../../core/base/protocol/failure-record.ts';
 import type { NodeDetails } from '../../../core/base/protocol/inspection.ts';
-import { decodeWarnings, isAgentTooOld } from '../../../core/base/protocol/older-agents.ts';
 import type { Reason } from '../../../core/base/errors/reasons.ts';
 import { quotedCommand } from '../../../core/base/text/shell.ts';
 import { describeBrokenLinks } from '../../cluster/agent-links.ts';
@@ -28,7 +27,6 @@ import { objectionsTo } from '../../safety/review.ts';
 import { findDirectAccessProblems, summarizeDirectAccess, findNoAgentRunningProblems } from '../access.ts';
 import type { Finding, Rule, Findings } from '../finding.ts';
 import { resumeOrRollbackAdvice } from '../why-stopped.ts';
-import { upgradeAgentsSteps } from './agent-builds.ts';
 
 /** Reports that every control-plane machine was replaced, and that none of the new machines has an agent. */
 export const noAgentRunningRule: Rule = ({ nodes }) =>
@@ -41,7 +39,7 @@ export const noAgentRunningRule: Rule = ({ nodes }) =>
     commands: next === null ? [] : [next],
   }));
 
-/** Nodes whose agent is missing, unresponsive or too old. */
+/** Nodes whose agent is missing or unresponsive. */
 export const agentUnavailableRule: Rule = (cluster) => {
   if (cluster.quorum === 'unknown' || cluster.quorum === 'unseen') return [];
   const isDown = (name: string) => cluster.members.some(({ node, status }) => node === name && status === undefined);
@@ -66,9 +64,6 @@ function unavailableAgentFinding(name: string, failure: Failure, cluster: Cluste
     evidence: [failure.message],
     commands,
   });
-  if (isAgentTooOld(failure)) {
-    return buildFinding(`the agent on ${name} is too old to answer this`, upgradeAgentsSteps(cluster));
-  }
   if (isAgentMissing(failure)) {
     return buildFinding(`there is no agent on ${name}`, [failure.advice ?? { args: ['install'] }]);
   }
@@ -235,7 +230,7 @@ function hasMisconfiguredApiServer(node: string, cluster: Cluster): boolean {
 /** Passes on the agents' warnings, except those that other rules cover. */
 export const agentWarningsRule: Rule = (cluster) =>
   reachableNodes(cluster).flatMap(({ name, details }) =>
-    decodeWarnings(details)
+    (details.typedWarnings ?? details.warnings.map((text) => ({ kind: 'general', text })))
       .filter(({ kind }) => kind !== 'second-manifest' && kind !== 'unreadable-manifest')
       .map(({ kind, text }) => ({
         // The warning about another etcd instance only describes the node's setup, and needs no action.

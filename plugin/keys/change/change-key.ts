@@ -115,6 +115,8 @@ export async function inspectChange(
   // be encrypted again.
   const encryptAs =
     isPlaintext && (flags.encrypt === true || savedFileKind === 'value') ? objectKey?.resource : undefined;
+  // Refuse before the user is asked, and before the old value is saved.
+  await reader.session.assertSameProtocol(signal);
   const request = keyApi.inspect.request({ body: { key, value: newValue?.toString('base64'), encryptAs } });
   const facts = await reader.session.ask(request, { timeoutMs, signal });
   if (facts.stored?.modRevision !== currentEntry?.modRevision) {

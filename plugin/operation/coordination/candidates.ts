@@ -8,7 +8,6 @@ import {
 } from '../../../core/base/errors/failure.ts';
 import type { CoordinatorCandidate } from '../../../core/cluster/operation/coordinator-messages.ts';
 import { allSteps, type Plan } from '../../../core/cluster/operation/plan.ts';
-import { isAgentTooOld } from '../../../core/base/protocol/older-agents.ts';
 import { askEachAgent } from '../../connect/agent/ask-agents.ts';
 import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import { runOnNodeAdvice } from '../../connect/container-nodes.ts';
@@ -104,7 +103,6 @@ function pickBestCandidate(
   nodesToAvoid: readonly string[],
 ): ReturnType<typeof chooseCoordinator> {
   for (const [node, reply] of candidates) {
-    if (isAgentTooOld(reply)) return { whyNot: `the agent on ${node} is too old` };
     if (reply instanceof Failure) return { whyNot: `${node}: ${formatFailureSummary(reply)}` };
   }
   const responders = respondingCandidates(candidates);

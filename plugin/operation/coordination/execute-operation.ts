@@ -339,11 +339,7 @@ class CoordinatorWatcher {
     const { connection, plan, node, signal, emit, terminal } = this.#options;
     using session = await openSession(connection, getNodeByName(connection, node), this.#detachController.signal);
     if (this.#unsentJob !== undefined && this.#hasRecentEvent && !signal.aborted) {
-      const request = coordinatorApi.startJob.request({
-        params: { id: plan.id },
-        query: { isStrict: true },
-        body: this.#unsentJob,
-      });
+      const request = coordinatorApi.startJob.request({ params: { id: plan.id }, body: this.#unsentJob });
       await session.ask(request, { timeoutMs: jobSubmitTimeoutMs });
       this.#unsentJob = undefined;
       terminal.note(`${node} coordinates ${plan.id}, and will finish it even if this command is disconnected.`);

@@ -1,7 +1,6 @@
 /** Chooses the CAs to extend, and the node that supplies each one's new certificate. Pure. */
 import { advise, refusalFailure, type Failure } from '../../../core/base/errors/failure.ts';
 import type { CertificateReport } from '../../../core/base/protocol/inspection.ts';
-import { tooOldFailure } from '../../../core/base/protocol/older-agents.ts';
 import { reachableNodes, type Cluster } from '../../cluster/cluster.ts';
 import { allCertificates, isCaRole, isEtcdCertificate } from '../../cluster/certificate-problems.ts';
 import type { RenewScope } from '../../cluster/renew-command.ts';
@@ -68,8 +67,6 @@ export function planCaValidityExtensions(
     const recentCopy = caCopies.find(isRecent);
     const signer = caCopies.find(({ facts }) => facts.key === 'matches' && facts.subject === facts.issuer);
     const source = recentCopy ?? signer;
-    const copyFromOldAgent = olderCopies.find(({ facts }) => facts.identity === undefined);
-    if (copyFromOldAgent !== undefined) throw tooOldFailure('renewAll', copyFromOldAgent.node);
     if (source === undefined) throw cannotExtendRefusal(dueCopy);
     const files = new Map(olderCopies.map(({ node, file }) => [`${node} ${file}`, { node, file }]));
     return [

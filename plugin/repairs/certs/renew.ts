@@ -6,7 +6,6 @@ import { certificateApi } from '../../../core/api/routes/certificates.ts';
 import { exitCode, advise } from '../../../core/base/errors/failure.ts';
 import { allSteps, type Plan } from '../../../core/cluster/operation/plan.ts';
 import type { Step } from '../../../core/cluster/operation/steps.ts';
-import { tooOldFailure } from '../../../core/base/protocol/older-agents.ts';
 import { type Cluster, type InspectedNode, reachableNodes } from '../../cluster/cluster.ts';
 import { assertWorkersAnswer } from '../../cluster/inspect-workers.ts';
 import { healthFacts, inspect } from '../../cluster/inspect.ts';
@@ -158,10 +157,6 @@ async function fetchExtendedCa(
   const { node, ...body } = extension.source;
   const request = certificateApi.authority.request({ body });
   const { certificate } = await askAgent(connection, getNodeByName(connection, node), request, signal);
-  // Verify that the CA was backdated, if that is needed. Older agents change only the expiry date.
-  if (new X509Certificate(certificate).validFromDate.getTime() > (extension.validByMs ?? Infinity)) {
-    throw tooOldFailure('backdateCa', node);
-  }
   return { ...extension, certificate };
 }
 

@@ -8,7 +8,6 @@ import {
 } from '../../../core/cluster/operation/certificate-profile.ts';
 import type { StepOfKind } from '../../../core/cluster/operation/plan.ts';
 import type { CertificateReport } from '../../../core/base/protocol/inspection.ts';
-import { tooOldFailure } from '../../../core/base/protocol/older-agents.ts';
 import { type ReachableNode, type Cluster } from '../../cluster/cluster.ts';
 import {
   allCertificates,
@@ -33,12 +32,19 @@ export interface ControlPlaneRenewalFiles {
 
 /**
  * Chooses the control-plane certificates and kubeconfigs to renew on a node.
- * @throws {Failure} `certificate-not-renewable` if a certificate is broken and can't be renewed; `protocol-mismatch`.
+ * @throws {Failure} `certificate-not-renewable` if a certificate is broken and can't be renewed.
  */
 export function controlPlaneRenewalFiles(node: ReachableNode, cluster: Cluster): ControlPlaneRenewalFiles {
   const { name, details } = withCopiedKeys(node, cluster, true);
   const reports = details.controlPlane;
-  if (reports === undefined) throw tooOldFailure('renewAll', name);
+  if (reports === undefined) {
+    throw refusalFailure({
+      reason: 'certificate-not-renewable',
+      node: name,
+      what: "the control plane's certificates could not be read",
+      next: advise`$ kubectl etcd doctor`,
+    });
+  }
   const renewalFiles: ControlPlaneRenewalFiles = {
     pairs: [],
     kubeconfigs: [],

@@ -5,7 +5,7 @@ import { hasQuorumNow } from '../../../core/cluster/view/view.ts';
 import { omitUndefined } from '../../../core/base/encoding/defined.ts';
 import { advise, refusalFailure, formatFailureSummary, type Failure } from '../../../core/base/errors/failure.ts';
 import type { NodeAssumption } from '../../../core/cluster/operation/assumptions.ts';
-import { type NodeState, agentCan } from '../../../core/cluster/operation/messages.ts';
+import { type NodeState } from '../../../core/cluster/operation/messages.ts';
 import type { Phase, Plan } from '../../../core/cluster/operation/plan.ts';
 import type { Step, StepOfKind } from '../../../core/cluster/operation/steps.ts';
 import type { Workload } from '../../../core/cluster/operation/workload.ts';
@@ -318,7 +318,7 @@ function etcdToStart(input: RepairPlanInput): Component | undefined {
  * would run too.
  */
 function etcdPodsToKeepStopped(input: RepairPlanInput): Workload[] {
-  const { targetState, component, nodeStates, view } = input;
+  const { targetState, nodeStates, view } = input;
   const etcd = affectedEtcd(input);
   const pods = targetState.workloads.filter(
     (workload) => workload.component === 'etcd' && workload.by === 'static-pod',
@@ -329,9 +329,7 @@ function etcdPodsToKeepStopped(input: RepairPlanInput): Workload[] {
   // Don't stop an etcd whose data may still exist. For example, a running etcd may hold the last copy of deleted files.
   const mayHaveData =
     etcd.state === 'working' || mayHaveUnmountedData(targetState.data) || hasFault('data-not-mounted');
-  const canStop =
-    (component.role !== 'runtime' || agentCan(targetState, 'holdsWithoutRuntime')) &&
-    !targetState.obstacles.some(({ reason }) => reason === 'runtime-without-pods');
+  const canStop = !targetState.obstacles.some(({ reason }) => reason === 'runtime-without-pods');
   // A missing manifest needn't be repaired here if the node can rejoin, because a rejoin writes a new manifest.
   const canRejoin = hasFault('manifest-missing') && hasQuorumNow(view, nodeStates);
   return canStop && !mayHaveData && !canRejoin ? pods : [];

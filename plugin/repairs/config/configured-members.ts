@@ -5,7 +5,6 @@ import type { NodeState } from '../../../core/cluster/operation/messages.ts';
 import { failureFromRecord } from '../../../core/base/protocol/failure-record.ts';
 import type { Installer, MemberStatus } from '../../../core/base/protocol/messages.ts';
 import { settingNames, type MemberSettings, type SettingName } from '../../../core/base/protocol/settings.ts';
-import { tooOldFailure } from '../../../core/base/protocol/older-agents.ts';
 import { formatSize } from '../../report/units.ts';
 import { configSetArguments, valueInEffect, type SettingChanges } from './settings.ts';
 
@@ -78,7 +77,9 @@ function toMemberToConfigure(
     });
   }
   const { settings } = details;
-  if (settings === undefined) throw tooOldFailure('settings', node);
+  if (settings === undefined) {
+    throw refusalFailure({ reason: 'protocol-mismatch', node, what: 'the agent reports no settings' });
+  }
   const names = settingNames.filter((name) => name in changes);
   const differingSettings = names.filter((name) => settings.values[name] !== (changes[name] ?? undefined));
   const memberToConfigure = {

@@ -18,7 +18,6 @@ import { openFile } from '../../../core/base/files/source.ts';
 import { readKeys } from '../../../core/data/keyspace/keyspace.ts';
 import { keepPolling, pollUntil } from '../../../core/base/time/poll.ts';
 import { describeRunningFormerMembers } from '../../../core/base/protocol/former-members.ts';
-import { tooOldFailure } from '../../../core/base/protocol/older-agents.ts';
 import { keepSnapshot, planKeptSnapshot } from '../../backups/kept/keep-file.ts';
 import { saveSnapshot } from '../../backups/save/save.ts';
 import { type Cluster, reachableNode, type ReachableNode } from '../../cluster/cluster.ts';
@@ -32,7 +31,6 @@ import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts'
 import { askEachAgent } from '../../connect/agent/ask-agents.ts';
 import { type ClusterConnection, getNodeByName } from '../../connect/agent/connection.ts';
 import { detectEtcdInstaller } from '../../distributions/servers.ts';
-import { guessSshDestinations } from '../../connect/ssh/guess-destinations.ts';
 import { lockOutRefusal } from '../../operation/coordination/only-api-server.ts';
 import { describeStranger, strangerAdvice } from '../../operation/fences.ts';
 import {
@@ -248,7 +246,7 @@ async function stopMembers(
   // An agent that we couldn't tell may still learn of its fence from another agent, unless none has it.
   const failures = [...replies.values()].filter((reply) => reply instanceof Failure);
   if (failures.length === replies.size && abandonedClusterFailure(cluster) !== undefined) {
-    for (const failure of failures) throw explainUndeliveredFence(failure, targetConnection);
+    for (const failure of failures) throw failure;
   }
   await pollUntil({ timeoutMs: stopTimeoutMs, intervalMs: 1_000, signal }, async (hasTimedOut) => {
     const { nodes } = await inspect(targetConnection, ['details', 'report'], { signal });
@@ -264,13 +262,6 @@ async function stopMembers(
       why: runningNode.unread.details?.what ?? runningNode.report?.keptStopped?.what,
       next: advise`switch the machine off; or look there: $ journalctl -u kubectl-etcd-agent`,
     });
-  });
-}
-
-function explainUndeliveredFence(failure: Failure, { nodes }: ClusterConnection): Failure {
-  if (failure.reason !== 'socket-only') return failure;
-  return tooOldFailure('fence', failure.node, {
-    next: advise`$ kubectl etcd member fence --ssh ${guessSshDestinations(nodes)}; or switch the machines off`,
   });
 }
 

@@ -16,8 +16,6 @@ import {
 } from '../../../core/cluster/operation/kubeadm-join.ts';
 import type { Phase, Plan } from '../../../core/cluster/operation/plan.ts';
 import { nodeCommand } from '../../../core/base/text/shell.ts';
-import { isAgentTooOld, tooOldFailure } from '../../../core/base/protocol/older-agents.ts';
-import { upgradeAgentsAdvice } from '../../../core/base/versions/upgrade-advice.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import { inspect } from '../../cluster/inspect.ts';
 import { askAgent } from '../../connect/agent/ask-agents.ts';
@@ -126,8 +124,7 @@ async function fetchJoinTemplate(
     if (!(template instanceof Failure)) return { from, template, member: { url, sizeBytes: viaNode.dbSizeBytes } };
     firstFailure ??= template;
   }
-  if (firstFailure !== undefined && !isAgentTooOld(firstFailure)) throw firstFailure;
-  throw tooOldFailure('join', viaNode.node, { next: advise`${nothingTouched}; ${upgradeAgentsAdvice}` });
+  throw firstFailure ?? new Error('no node was asked for a template');
 }
 
 function registryOf(node: string, { nodes }: Cluster) {

@@ -8,7 +8,7 @@ import {
   formatInitialClusterFlag,
   type ClusterIdentity,
 } from '../../../core/cluster/operation/identity.ts';
-import { agentCan, type NodeState } from '../../../core/cluster/operation/messages.ts';
+import { type NodeState } from '../../../core/cluster/operation/messages.ts';
 import type { Phase, NodeAssumption, Plan, Step } from '../../../core/cluster/operation/plan.ts';
 import { isEtcd } from '../../../core/cluster/operation/workload.ts';
 import { installerWarning } from '../../cluster/left-out.ts';
@@ -45,9 +45,6 @@ export function planRecover(input: RecoverPlanInput): Plan {
   const { id, survivor, leftOut, apiServerNodes = [], leftOutMachines = [] } = input;
   const scaleDown = { leftOutMachines, remainingNodes: [survivor, ...nodesToRejoin(input)] };
   const nodes = [survivor, ...input.others].sort((a, b) => (a.name < b.name ? -1 : 1));
-  const releasesLeases = [...nodes.map(({ nodeState }) => nodeState), ...apiServerNodes].every((state) =>
-    agentCan(state, 'releasesLeases'),
-  );
   const phases = [
     createPhase('rehearse', 'check that everything can be moved', rehearsalSteps(input)),
     ...controlPlaneStopPhases(id, nodes, apiServerNodes, input.leftOut),
@@ -75,7 +72,7 @@ export function planRecover(input: RecoverPlanInput): Plan {
       stepsOn(survivor, [checkStep(input), { kind: 'disarm', all: true }, { kind: 'write' }]),
       mutatingPhaseOptions,
     ),
-    ...controlPlaneStartPhases(id, [survivor.nodeState, ...apiServerNodes], { ...scaleDown, releasesLeases }),
+    ...controlPlaneStartPhases(id, [survivor.nodeState, ...apiServerNodes], { ...scaleDown, releasesLeases: true }),
     ...rejoinPhases(input),
   ];
   const plan: Plan = {

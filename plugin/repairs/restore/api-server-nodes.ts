@@ -6,7 +6,6 @@ import type { NodeState } from '../../../core/cluster/operation/messages.ts';
 import type { EtcdServers, Phase, Plan, Step } from '../../../core/cluster/operation/plan.ts';
 import { type Workload, isApiServer, isControlPlane } from '../../../core/cluster/operation/workload.ts';
 import { hostOf } from '../../../core/base/network/url.ts';
-import { tooOldFailure } from '../../../core/base/protocol/older-agents.ts';
 import { createPhase } from '../../operation/plan-parts.ts';
 import { obstaclesToRefusals, openOperationRefusals } from '../../safety/refusals.ts';
 import type { NodeSelectionFlags } from './node-selection.ts';
@@ -90,7 +89,10 @@ function apiServerNodeRefusals(nodeState: NodeState, { dead }: NodeSelectionFlag
     const what = 'it is declared dead, but its agent answers';
     return [refusalFailure({ reason: 'dead-node-answers', node, what, next: 'remove it from --dead' })];
   }
-  if (!workloads.some(isApiServer)) return [tooOldFailure('stopApiServer', node)];
+  if (!workloads.some(isApiServer)) {
+    const what = 'its agent finds no API server to stop';
+    return [refusalFailure({ reason: 'protocol-mismatch', node, what, next: advise`$ kubectl etcd doctor` })];
+  }
   return [...obstaclesToRefusals(node, obstacles), ...openOperationRefusals(nodeState)];
 }
 

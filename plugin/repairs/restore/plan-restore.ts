@@ -7,7 +7,7 @@ import {
   formatInitialClusterFlag,
   type ClusterIdentity,
 } from '../../../core/cluster/operation/identity.ts';
-import { type NodeState, agentCan } from '../../../core/cluster/operation/messages.ts';
+import { type NodeState } from '../../../core/cluster/operation/messages.ts';
 import type { Phase, NodeAssumption, Plan, Step, StepOfKind } from '../../../core/cluster/operation/plan.ts';
 import { isEtcd } from '../../../core/cluster/operation/workload.ts';
 import type { FormerMember } from '../../../core/base/protocol/former-members.ts';
@@ -196,18 +196,14 @@ function preparationPhases(
   identity: ClusterIdentity,
 ): Phase[] {
   const { snapshot, uploadNode, isFetched = false } = input;
-  const { sizeBytes, sha256 } = snapshot;
+  const { sizeBytes, sha256, gmac } = snapshot;
   const otherNodes = nodes.filter(({ name }) => name !== uploadNode);
-  const isSharedBuild =
-    otherNodes.length > 0 &&
-    sizeBytes >= minSharedBuildBytes &&
-    nodes.every(({ nodeState }) => agentCan(nodeState, 'sharesBuild'));
+  const isSharedBuild = otherNodes.length > 0 && sizeBytes >= minSharedBuildBytes;
   const copiesDuringUpload = isSharedBuild && !isFetched;
   const safeguardNodes = safetySnapshotNodes(
     nodes,
     isSharedBuild ? (otherNodes.at(-1)?.name ?? uploadNode) : uploadNode,
   );
-  const gmac = nodes.every(({ nodeState }) => agentCan(nodeState, 'checksGmac')) ? snapshot.gmac : undefined;
   const receiveStep = { kind: 'receive', file: snapshotFile, sizeBytes, sha256, ...omitUndefined({ gmac }) } as const;
   const safeguardSteps = ({ name, places }: RestorableNode): Step[] =>
     safeguardNodes.has(name)

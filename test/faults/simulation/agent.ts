@@ -18,6 +18,7 @@ import { bytesOf } from './pieces.ts';
 import {
   agentRoutes,
   createOperationCoordinator,
+  factsRoute,
   NodeOperationService,
   memberRoutes,
   createLocalEtcdAccessor,
@@ -85,6 +86,7 @@ export class Agent {
     const { operations } = this;
     const coordinator = createOperationCoordinator(operations);
     this.routes = [
+      factsRoute(() => this.routes, node),
       ...agentRoutes(etcd, node),
       ...operationRoutes(operations, coordinator),
       ...memberRoutes({

@@ -27,9 +27,9 @@ standIn<typeof reading>('../../../agent/config-files/read-certificates.ts', {
   ...reading,
   certificateLocations: () => Promise.resolve([]),
 });
-// They have no real files either, so the plugin works from their raft positions, as it does with older agents.
+// They have no real files either, so the plugin works from their raft positions, as it does for a role that may not read them.
 standIn<typeof data>('../../../agent/inspect/inspect-data.ts', {
-  inspectMemberData: () => Promise.reject(refusalFailure({ reason: 'unknown-request', what: 'not simulated' })),
+  inspectMemberData: () => Promise.reject(refusalFailure({ reason: 'role-forbids', what: 'not simulated' })),
 });
 const { inspectionRoutes } = await import('../../../agent/inspect/routes.ts');
 const repairing = await import('../../../plugin/diagnosis/fix/repairer.ts');

@@ -96,6 +96,11 @@ export class SimulatedSession implements Disposable {
     return await Promise.race([answer, lost]);
   }
 
+  /** All simulated programs are of one release. */
+  assertSameProtocol(): Promise<void> {
+    return Promise.resolve();
+  }
+
   [Symbol.dispose](): void {
     // There is no connection to close.
   }

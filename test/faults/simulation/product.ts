@@ -254,6 +254,7 @@ export const createLocalEtcdAccessor: typeof asked.createLocalEtcdAccessor = (co
   const etcd = asked.createLocalEtcdAccessor(configuration);
   return { ...etcd, find: untilChanged(() => etcd.find()), endpoint: untilChanged(() => etcd.endpoint()) };
 };
+export const { factsRoute } = await import('../../support/local/facts-route.ts');
 export const { agentRoutes } = await import('../../../agent/inspect/agent-routes.ts');
 
 export const { runRepair } = await import('../../../plugin/operation/run-repair.ts');

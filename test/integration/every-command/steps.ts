@@ -253,7 +253,6 @@ export const onlyLoaded: Readonly<Record<string, string>> = {
     'needs a Kubernetes CA on the node; test/e2e/from-nothing.test.ts covers it',
   'plugin/deliver/machines/connection-advice.ts':
     'is imported lazily only if there is no kubeconfig and no access file',
-  'plugin/connect/agent/older-agents.ts': 'needs an agent of an older release',
   'plugin/command-line/offer-upgrade.ts': 'needs older agents; test/integration/other-protocol.test.ts covers it',
   'plugin/deliver/closed-ports.ts': 'is imported lazily only on kind; test/e2e/tutorial.test.ts covers it',
   'plugin/deliver/pods/before-install.ts': 'needs a kubelet; test/e2e/before-install.test.ts covers it',

@@ -33,7 +33,7 @@ test('applies the connect timeout only to connecting, not to the response', asyn
     open: async ({ name }, signal) => {
       if (name === 'cp2') await sleep(60_000, undefined, { signal });
       const [near, far] = duplexPair();
-      createAgentServer([stubRoute(inspectionApi.details, late)], name).emit('connection', far);
+      createAgentServer(current([stubRoute(inspectionApi.details, late)]), name).emit('connection', far);
       return near;
     },
   };
@@ -46,7 +46,7 @@ test('waits longer than the usual 3 s if a hanging exec can switch to a direct c
   const open: ClusterConnection['open'] = async ({ name }, signal) => {
     await sleep(3_200, undefined, { signal });
     const [near, far] = duplexPair();
-    createAgentServer([stubRoute(inspectionApi.details, () => Promise.resolve({ json: answer }))], name).emit(
+    createAgentServer(current([stubRoute(inspectionApi.details, () => Promise.resolve({ json: answer }))]), name).emit(
       'connection',
       far,
     );
@@ -93,20 +93,13 @@ function connectTo(routes: Routes): ClusterConnection {
   };
 }
 
-test.each<[string, (own: Routes) => Routes]>([
-  ['a current agent', (own) => current(own)],
-  ['an older agent', (own) => own],
-  [
-    'an older agent that forbids unknown requests',
-    (own) => [...own, stubRoute(inspectionApi.facts, refusal('role-forbids'))],
-  ],
-])('tells known, unread and unasked facts apart with %s', async (_, agentOf) => {
+test('tells known, unread and unasked facts apart', async () => {
   const own = [
     ...released,
     stubRoute(agentApi.members, refusal('etcd-silent')),
     stubRoute(agentApi.report, json('garbage')),
   ];
-  const cluster = await inspect(connectTo(agentOf(own)), ['details', 'memberList', 'report', 'data'], { signal });
+  const cluster = await inspect(connectTo(current(own)), ['details', 'memberList', 'report', 'data'], { signal });
   expect(cluster.nodes).toMatchObject([
     {
       details: { node: 'cp1' },
@@ -153,8 +146,8 @@ test.each(['read-only', 'backup'] as const)("gives the role %s none of an admini
 });
 
 test('gives a planner the same view from facts that were already read, without asking again', async () => {
-  const cachedCluster = await inspect(connectTo(released), ['details', 'state'], { signal });
-  const { view, nodeStates } = await inspect(connectTo(released), ['state'], { signal });
+  const cachedCluster = await inspect(connectTo(current(released)), ['details', 'state'], { signal });
+  const { view, nodeStates } = await inspect(connectTo(current(released)), ['state'], { signal });
   const reused = await inspect(connectTo([]), ['state'], { signal, cachedCluster });
   expect([reused.view, reused.nodeStates]).toEqual([view, nodeStates]);
   expect(nodeStates).toHaveLength(1);

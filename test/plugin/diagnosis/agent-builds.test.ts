@@ -9,11 +9,10 @@ const found = (inspection: Cluster, name = 'agent-version') =>
   diagnose(inspection).diagnosis.findings.filter(({ rule }) => rule === name);
 const allDown = [exits('no data'), exits('no data'), exits('no data')];
 
-test('says what an older agent could not check, and advises SSH in an outage', () => {
-  const unsupportedChecks = [{ node: 'cp1', check: 'the nodes for backups' }];
-  expect(found(inspected(allDown, { ...builds('0.1.0', pluginVersion), unsupportedChecks }))).toMatchObject([
+test('advises upgrading over SSH in an outage', () => {
+  expect(found(inspected(allDown, builds('0.1.0', pluginVersion)))).toMatchObject([
     {
-      what: 'the agent on cp1 is older than this plugin, so doctor could not check the nodes for backups',
+      what: 'the agent on cp1 is older than this plugin',
       commands: [expect.stringMatching(/kubectl etcd install --ssh root@[\d.]+,root@[\d.]+,root@[\d.]+$/)],
     },
   ]);

@@ -26,6 +26,15 @@ const frozen: Seen = { leaders: [expired] };
 const silent = (node: string): Seen => ({
   silentKubelets: [{ node, silentSeconds: 90, isControlPlane: node.startsWith('cp') }],
 });
+const user = 'system:kube-scheduler';
+const lostBinding: Seen = {
+  checks: [
+    {
+      name: 'permissions',
+      problems: [{ kind: 'permission', binding: user, user, denied: ['watch pods'], cause: 'binding-missing' }],
+    },
+  ],
+};
 const parked = { node: 'w2', silentSeconds: 90_000, isControlPlane: false, isCordoned: true };
 const startedAgo = (seconds: number): Troubles => ({
   'kube-apiserver': { startedAt: new Date(now - seconds * 1000).toISOString() },
@@ -45,12 +54,7 @@ test("advises restarting the lease's holder, which the other nodes know only by 
 });
 
 test.each<[string, Seen[], Troubles, string[]]>([
-  [
-    'a deleted binding',
-    [{ lostBindings: ['kube-scheduler'] }, { lostBindings: ['kube-scheduler'] }],
-    {},
-    ['warning role-binding-missing cp1,cp2'],
-  ],
+  ['a deleted binding', [lostBinding, lostBinding], {}, ['warning role-binding-missing cp1,cp2']],
   ['a denied write', [write('denied')], {}, []],
   ['a webhook that one API server cannot reach', [{}, write('failed', webhook)], {}, ['critical webhook-down cp2']],
   [

@@ -16,10 +16,9 @@ import type { IncomingRequest } from '../../../core/api/server/request.ts';
 import { createAgentServer, listenOnSocket } from '../../../agent/http/server.ts';
 import type { LocalEtcdAccessor } from '../../../agent/setups/local-etcd.ts';
 import type { AgentRequest } from '../../../core/api/routes/endpoint.ts';
-import { coordinatorApi, operationApi } from '../../../core/api/routes/operations.ts';
+import { operationApi } from '../../../core/api/routes/operations.ts';
 import { Failure } from '../../../core/base/errors/failure.ts';
 import type { Plan } from '../../../core/cluster/operation/plan.ts';
-import { decodeJson } from '../../../core/base/protocol/decode.ts';
 import { connectByAccessFile } from '../../../plugin/connect/agent/access-file.ts';
 import { getNodeByName, openSession, type ClusterConnection } from '../../../plugin/connect/agent/connection.ts';
 import type { CommandContext } from '../../../plugin/connect/context.ts';
@@ -27,6 +26,7 @@ import { pluginCoordinates } from '../../support/local/plugin-coordinates.ts';
 import { handlerOf, stubRoute } from '../../support/local/raw-endpoints.ts';
 import { until } from '../../support/local/until.ts';
 import { openScreen } from '../report/screen.ts';
+import { factsRoute } from '../../support/local/facts-route.ts';
 
 const noEtcd = () => Promise.reject(new Failure({ reason: 'etcd-not-found', what: 'there is no etcd on this node' }));
 const etcd: LocalEtcdAccessor = {
@@ -47,15 +47,6 @@ const noFences: FencedNodeRegistry = {
 };
 
 const recordCluster = () => Promise.reject(new Error('there is no register here'));
-
-function withoutFields(request: IncomingRequest, fields: readonly string[]): IncomingRequest {
-  const drop = (key: string, value: unknown) => (fields.includes(key) ? undefined : value);
-  return {
-    ...request,
-    query: new URLSearchParams(),
-    json: async (schema) => decodeJson(schema, JSON.stringify(await request.json(schema), drop), { what: 'the plan' }),
-  };
-}
 
 export class Agents implements AsyncDisposable {
   readonly folder = mkdtempSync('/tmp/keo-');
@@ -93,8 +84,7 @@ export class Agents implements AsyncDisposable {
     return agents;
   }
 
-  /** @param early makes the agent behave like an early one: it drops these fields of a plan, and can't coordinate. */
-  async startOne(node: string, early?: { readonly unknownFields: readonly string[] }): Promise<void> {
+  async startOne(node: string): Promise<void> {
     mkdirSync(join(this.folder, node), { recursive: true });
     const configuration = readConfiguration({
       NODE_NAME: node,
@@ -120,18 +110,24 @@ export class Agents implements AsyncDisposable {
     const taken = handlerOf(routes, operationApi.open);
     const late: typeof taken = async (request) => {
       const { before, after } = this.opening.get(node) ?? {};
-      const received = early === undefined ? request : withoutFields(request, early.unknownFields);
       const json: IncomingRequest['json'] = async (schema) => {
-        const plan = await received.json(schema);
+        const plan = await request.json(schema);
         await before?.();
         return plan;
       };
-      const reply = await taken({ ...received, json });
+      const reply = await taken({ ...request, json });
       await after?.();
       return reply;
     };
-    const known = routes.filter(({ endpoint }) => early === undefined || endpoint !== coordinatorApi.candidate);
-    const server = createAgentServer([stubRoute(operationApi.open, late), ...this.moreRoutes, ...known], node);
+    const server = createAgentServer(
+      [
+        stubRoute(operationApi.open, late),
+        factsRoute(() => [...this.moreRoutes, ...routes], node),
+        ...this.moreRoutes,
+        ...routes,
+      ],
+      node,
+    );
     const sessions = new Set<ServerHttp2Session>();
     server.on('session', (session) => sessions.add(session));
     await listenOnSocket(server, join(this.folder, `${node}.sock`), node);

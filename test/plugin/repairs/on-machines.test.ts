@@ -204,8 +204,8 @@ describe.each<[repair: string, run: () => Promise<string>, usual: Given, refusal
     remove,
     {},
     {
-      'an agent would misread the plan': [
-        { replies: { [operationApi.open.path]: new Failure({ reason: 'protocol-mismatch', what: 'unknown step' }) } },
+      'an agent has an older protocol': [
+        { replies: { [operationApi.preflight.path]: new Failure({ reason: 'agent-too-old', what: 'too old' }) } },
         'agent-too-old',
       ],
       "the user's only API server would stay stopped": [onlyThroughCp3, 'API server on cp3'],

@@ -41,12 +41,3 @@ test.each([
 test('leaves a pod alone that mounts only other files, or whole folders', () => {
   expect(planWith(reading('/', '/k', '/k/other'))).toEqual(plan);
 });
-
-test('asks for a restart by hand if an agent is too old', () => {
-  expect(planWith(undefined).aftermath?.[0]?.what).toMatch(/agent on cp2 is too old.*on cp1, cp2, restart/);
-});
-
-test('plans no restart that an older agent on another node would refuse', () => {
-  const nodeStates = [nodeStateOf('cp1', { addOns: undefined }), nodeStateOf('cp2', { addOns: reading('/k/ca.crt') })];
-  expect(withAddOnRestarts(plan, nodeStates).phases).toEqual(plan.phases);
-});

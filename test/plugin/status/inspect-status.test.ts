@@ -113,6 +113,7 @@ describe('asking any agent', () => {
     expect((await inspectStatus(connection, never)).access?.state).toMatchObject({ node: 'cp3', authority });
   });
 
+  const noAnswers = () => Promise.resolve({ json: { answers: [], unreached: [] } });
   const late = { what: 'backups', why: 'another agent did not answer cp1 in time', timedOut: true };
   test.each([
     ['waits for backup states that take seconds', true, 5_000, []],
@@ -134,6 +135,7 @@ describe('asking any agent', () => {
     const routes = [
       stubRoute(agentApi.members, () => Promise.resolve({ json })),
       stubRoute(forwardedToAll(backupApi.state.request()).target, answerLate),
+      stubRoute(forwardedToAll(agentApi.dataRegression.request()).target, noAnswers),
     ];
     const open = () => {
       const [ours, theirs] = duplexPair();
@@ -157,6 +159,7 @@ describe('asking any agent', () => {
       cp1: [
         stubRoute(agentApi.members, () => Promise.resolve({ json })),
         stubRoute(forwardedToAll(request).target, () => Promise.resolve({ json: { answers: [], unreached } })),
+        stubRoute(forwardedToAll(backupApi.state.request()).target, noAnswers),
       ],
       cp2: [stubRoute(agentApi.dataRegression, () => Promise.resolve({ json: {} }))],
     };

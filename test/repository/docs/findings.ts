@@ -232,8 +232,8 @@ export const findingsByTopic: Record<string, Record<string, string>> = {
   'Agents and operations': {
     'not-installed': "etcd wasn't checked, because no agent is installed.",
     'no-agent-left': "The agents' pods are running, but no node has the agent program.",
-    'agent-silent': "A node's agent is missing, doesn't answer, or is too old for the request.",
-    'agent-version': 'An agent is from a different build than the plugin, so some checks may have been skipped.',
+    'agent-silent': "A node's agent is missing, or doesn't answer.",
+    'agent-version': 'An agent is from a different build than the plugin.',
     'agent-warning': "An agent has noticed something unusual about its node's setup.",
     'agents-cut-off': "The agents run, but [can't all reach each other](agents.md#a-closed-port).",
     access: "[Direct access](access.md) to the agents doesn't work, or is about to expire.",

@@ -88,7 +88,7 @@ export class BackupChains<Entry extends NamedBackup> {
 
   /**
    * Finds a full snapshot that the increment can be applied to. Prefers a snapshot encrypted to the same keys as the
-   * increment. Other keys are accepted too, because older agents wrote chains that need two keys.
+   * increment. Other keys are accepted too, because earlier releases wrote chains that need two keys.
    */
   #baseOf(increment: SnapshotManifest): Entry | undefined {
     if (this.#baseSnapshots.has(increment)) return this.#baseSnapshots.get(increment);
@@ -180,7 +180,7 @@ function hasDiverged(fullSnapshot: SnapshotManifest, other: SnapshotManifest): b
 }
 
 /**
- * Whether etcd was restored between an increment and its predecessor. Older agents could miss such a restore: if the
+ * Whether etcd was restored between an increment and its predecessor. Earlier releases could miss such a restore: if the
  * predecessor ended with a deletion, they continued the chain without comparing histories.
  */
 function isAcrossRestore(predecessor: SnapshotManifest, increment: SnapshotManifest): boolean {

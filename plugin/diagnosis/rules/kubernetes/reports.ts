@@ -1,8 +1,4 @@
-import {
-  type KubernetesHealth,
-  type KubernetesProblem,
-  type NodeCheck,
-} from '../../../../core/base/protocol/kubernetes-health.ts';
+import { type KubernetesHealth, type NodeCheck } from '../../../../core/base/protocol/kubernetes-health.ts';
 import { reachableNodes, type Cluster, type ReachableNode } from '../../../cluster/cluster.ts';
 
 /**
@@ -37,19 +33,7 @@ export function secondsSinceStart({ kubernetes, details }: ReachableNode, starte
   return (Date.parse(kubernetes?.checkedAt ?? details.answeredAt) - Date.parse(startedAt)) / 1000;
 }
 
-/**
- * Returns a report's checks. Older agents check only two role bindings and send `lostBindings`, which we convert to a
- * permissions check.
- */
-export function checksIn({ checks, lostBindings = [] }: KubernetesHealth): NodeCheck[] {
-  const problems = lostBindings
-    .map((role) => `system:${role}`)
-    .map((user): KubernetesProblem => ({
-      kind: 'permission',
-      binding: user,
-      user,
-      denied: ['watch pods'],
-      cause: 'binding-missing',
-    }));
-  return checks ?? [{ name: 'permissions', problems }];
+/** A report has no checks if its API server couldn't be asked. */
+export function checksIn({ checks = [] }: KubernetesHealth): NodeCheck[] {
+  return checks;
 }

@@ -82,7 +82,7 @@ test("a clone is noticed although its clock is behind production's", async () =>
   await world.afterEvent();
   await world.pass(hourMs);
   const [state] = await world.production.states();
-  expect(state?.schedules[0]?.check?.otherWriter?.name).toMatch(/^prod-main-202701/);
+  expect(state?.schedules[0]?.check?.questions?.[0]?.name).toMatch(/^prod-main-202701/);
 });
 
 test("another node takes the backup if the one whose clock was set back can't reach the store", async () => {

@@ -33,7 +33,6 @@ test.each([
 
 test.each([
   [{ why: 'any words', timedOut: true }, true],
-  [{ why: 'no answer within 1.5 s' }, true],
   [{ why: 'connect ECONNREFUSED' }, false],
 ])('whether an agent that sends %j saw a timeout: %s', (sent, expected) => {
   expect(isNoAnswer(v.parse(failureRecord, { reason: 'etcd-silent', what: '', ...sent }))).toBe(expected);

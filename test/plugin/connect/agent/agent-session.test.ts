@@ -4,14 +4,9 @@ import { connect, createServer } from 'node:net';
 import type { Http2Server } from 'node:http2';
 import type { Duplex } from 'node:stream';
 import * as v from 'valibot';
-import { route, type Routes } from '../../../../core/api/server/route.ts';
+import type { Routes } from '../../../../core/api/server/route.ts';
 import { createAgentServer } from '../../../../agent/http/server.ts';
 import { Failure } from '../../../../core/base/errors/failure.ts';
-import { accessApi } from '../../../../core/api/routes/access.ts';
-import { agentApi } from '../../../../core/api/routes/agent.ts';
-import { backupDiscoveryApi } from '../../../../core/api/routes/node-files.ts';
-import { operationApi } from '../../../../core/api/routes/operations.ts';
-import { type AgentRequest, ignoringReply } from '../../../../core/api/routes/endpoint.ts';
 import { RemoteSession, type AgentSession } from '../../../../plugin/connect/agent/agent-session.ts';
 import { listenLocally } from '../../../support/local/listen-locally.ts';
 import { rawGet, stubRoute } from '../../../support/local/raw-endpoints.ts';
@@ -41,44 +36,6 @@ async function collect(bytes: AsyncIterable<Buffer>): Promise<number> {
 
 const anything = v.object({ n: v.number() });
 const never = new AbortController().signal;
-
-describe('an older agent', () => {
-  const params = { id: 'restore-1', phase: 'stop' };
-  const options = { timeoutMs: 5000 };
-
-  test.each<[AgentRequest<v.GenericSchema>, object]>([
-    [agentApi.peers.request(), { others: [] }],
-    [backupDiscoveryApi.searchFolder.request({ query: { path: '/a', clusterUids: [] } }), { backups: [] }],
-    [operationApi.verifyPhase.request({ params, body: {} }), {}],
-    [ignoringReply(operationApi.setDirection.request({ params, body: { way: 'back', by: 'me', force: false } })), {}],
-  ])('needs no route for $target', async (request, reply) => {
-    using session = (await joined([])).session;
-    expect(await session.ask(request, options)).toEqual(reply);
-  });
-
-  test('gets fences as a register, and its refusal is passed on', async () => {
-    const fences = [{ node: 'cp1', operation: params.id, at: '2026-01-01T00:00:00.000Z', by: 'me' }];
-    let received: unknown;
-    const merge = route(accessApi.mergeRegister, async (request) => {
-      received = await request.json();
-      throw new Failure({ reason: 'socket-only', what: 'not over the network' });
-    });
-    using session = (await joined([merge])).session;
-    const reply = session.ask(accessApi.addFences.request({ body: { fences } }), options);
-    await expect(reply).rejects.toMatchObject({ reason: 'socket-only' });
-    expect(received).toMatchObject({ fences });
-  });
-
-  test("doesn't pass the preflight of another etcd, and the advice works without an API server", async () => {
-    using session = (await joined([])).session;
-    const request = operationApi.preflight.request({ body: { purpose: 'it', needs: [], etcd: 'events' } });
-    await expect(session.ask(request, options)).rejects.toMatchObject({
-      reason: 'unknown-request',
-      what: 'this agent does not know the request POST /v1/needs',
-      next: expect.stringContaining('install --ssh'),
-    });
-  });
-});
 
 describe('requests to an agent', () => {
   test('decodes the JSON responses of concurrent requests', async () => {

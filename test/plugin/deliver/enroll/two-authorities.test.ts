@@ -63,7 +63,7 @@ test("doesn't hand the CA key to a new node that the user hasn't confirmed", asy
   expect(asked.join()).not.toContain('the key');
 });
 
-test("doesn't pass off an older agent's admin certificate as a read-only one", async () => {
+test("doesn't pass off an admin certificate as a read-only one", async () => {
   const connection = connectTo((_, { json: { publicKey } }) =>
     issueCertificate({
       authority: certificateAuthority,

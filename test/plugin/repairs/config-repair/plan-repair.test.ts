@@ -152,7 +152,7 @@ describe.each([
   });
 
   test('etcd is held back before the runtime starts', () => {
-    expect(allSteps(planOf('runtime', down, { ...change, holdsWithoutRuntime: true }, [], { report }))).toMatchObject([
+    expect(allSteps(planOf('runtime', down, change, [], { report }))).toMatchObject([
       { does: { ...hold.does, withoutRuntime: true } },
       { does: { kind: 'start-component' } },
     ]);
@@ -163,18 +163,14 @@ describe.each([
     (role) => {
       const files = ['etcd.yaml', 'etcd.yaml.bak'].map((name) => ({ file: `/etc/kubernetes/manifests/${name}` }));
       const workloads = files.map((file) => ({ ...stopped.workloads[0], ...file }));
-      const [first] = allSteps(planOf(role, down, { ...change, workloads, holdsWithoutRuntime: true }, [], { report }));
+      const [first] = allSteps(planOf(role, down, { ...change, workloads }, [], { report }));
       expect(first?.does).toMatchObject({ kind: 'stop', workloads: files });
     },
   );
 
-  test('the runtime is not started by an agent that is too old to hold etcd back', () => {
-    expect(() => planOf('runtime', down, change, [], { report })).toThrow(why);
-  });
-
   test('the repair is refused if etcd still runs', () => {
     expect(() => planOf('kubelet', down, change)).toThrow(why);
-    expect(() => planOf('runtime', down, { ...change, holdsWithoutRuntime: true })).toThrow(why);
+    expect(() => planOf('runtime', down, change)).toThrow(why);
   });
 });
 

@@ -14,6 +14,7 @@ import { stubRoute } from '../../../support/local/raw-endpoints.ts';
 import { details, member } from '../../diagnosis/inspections.ts';
 import { raftOf } from '../recover/facts.ts';
 import { nodeStateOf } from '../restore/facts.ts';
+import { factsRoute } from '../../../support/local/facts-route.ts';
 
 export interface Agent {
   readonly state: NodeState;
@@ -65,7 +66,7 @@ export function connectTo(agents: readonly Agent[]): ClusterConnection {
         ...(agent.data ? [stubRoute(inspectionApi.nodeData, answer(agent.data))] : []),
       ];
       const [near, far] = duplexPair();
-      createAgentServer(routes, name).emit('connection', far);
+      createAgentServer([...routes, factsRoute(() => routes, name)], name).emit('connection', far);
       return Promise.resolve(near);
     },
   };

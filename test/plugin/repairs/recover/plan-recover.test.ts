@@ -66,22 +66,13 @@ describe('phases', () => {
     ]);
   });
 
-  test.each([
-    [['releasesLeases'], ['start-api-server']],
-    [[], []],
-  ])("with another agent that can do %j, releases the controllers' leases in %j", (capabilities, expectedPhases) => {
-    const { plan, may } = planned(
-      ['cp3'],
-      [
-        { ...live('cp1'), capabilities: ['releasesLeases'] },
-        { ...wiped('cp2'), capabilities },
-      ],
-    );
+  test("releases the controllers' leases once the API server has started", () => {
+    const { plan, may } = planned(['cp3'], [live('cp1'), wiped('cp2')]);
     const phases = v
       .parse(planSchema, plan)
       .phases.filter(({ steps }) => steps.some(({ does }) => 'releasesLeases' in does));
-    expect(phases.map(({ name }) => name)).toEqual(expectedPhases);
-    expect(formatRecoveryPlan(plan, may).includes('leases are released')).toBe(expectedPhases.length > 0);
+    expect(phases.map(({ name }) => name)).toEqual(['start-api-server']);
+    expect(formatRecoveryPlan(plan, may)).toContain('leases are released');
   });
 
   test('stops all nodes first, and rejoins wiped ones one at a time once the API is served', () => {

@@ -1,15 +1,14 @@
-/** Tests what a plan says about its fences, and what older agents get to see of them. */
+/** Tests what a plan says about its fences. */
 import { expect, test } from '@jest/globals';
 import { emptyRegistry, upsertNodeRecord } from '../../../../core/cluster/access/register.ts';
 import { unfencedWarnings } from '../../../../plugin/operation/fences.ts';
-import { withFencesForAgents } from '../../../../plugin/operation/older-agents.ts';
 import { selectNodes } from '../../../../plugin/repairs/restore/node-selection.ts';
 import { planRestore } from '../../../../plugin/repairs/restore/plan-restore.ts';
 import { factsOf, nodeStateOf } from './facts.ts';
 import { inspection } from './node-lists.ts';
 test.each([
   ['have never reached', []],
-  ['are too old to say whether they have reached', undefined],
+  ['do not say that they have reached', undefined],
 ])('a plan promises no fence for a node that the agents %s', (_what, reached) => {
   const register = upsertNodeRecord(emptyRegistry, { name: 'cp3', addresses: [], port: 2378 });
   const inspectedNodes = [{ access: { node: 'cp1', listening: true, register, reached } }];
@@ -17,22 +16,8 @@ test.each([
     { nodes: undefined, dead: ['cp3'] },
     { ...inspection(3, ['cp1', 'cp2']), inspectedNodes },
   );
-  const states = [nodeStateOf('cp1', { capabilities: ['watchesFormerMembers'] })];
+  const states = [nodeStateOf('cp1')];
   const plan = planRestore({ ...factsOf(states), leftOut });
   expect(unfencedWarnings(plan)).toEqual([expect.stringMatching(/not known to reach cp3.*Keep cp3 off/)]);
   expect(plan.aftermath?.[0]?.what).toContain('not known to reach cp3');
-  expect(withFencesForAgents(plan, states).leftOut).toEqual([{ node: 'cp3', declaredDead: true }]);
-});
-
-test.each([
-  ['keeps its new fields if all agents know them', ['watchesFormerMembers'], ['"hasAgent"', '"watch"']],
-  ['loses its new fields if one agent is older', [], []],
-])('a plan with a fence %s', (_what, capabilities, fields) => {
-  const states = [nodeStateOf('cp1', { capabilities: ['watchesFormerMembers'] }), nodeStateOf('cp2', { capabilities })];
-  const plan = planRestore({
-    ...factsOf(states),
-    leftOut: [{ node: 'cp3', declaredDead: true, hasAgent: true }],
-    formerMembers: [{ node: 'cp3', name: 'cp3', peerUrls: [] }],
-  });
-  expect([...new Set(JSON.stringify(withFencesForAgents(plan, states)).match(/"hasAgent"|"watch"/g))]).toEqual(fields);
 });

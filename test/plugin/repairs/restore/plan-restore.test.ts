@@ -31,11 +31,17 @@ function stepsOf<Kind extends StepKind>(plan: Plan, kind: Kind): { node: string;
   return allSteps(plan).filter((step): step is typeof step & { does: StepOfKind<Kind> } => step.does.kind === kind);
 }
 
+/** Each node builds its own data from a snapshot that is this small. */
+const withSmallSnapshot: typeof factsOf = (...args) => {
+  const facts = factsOf(...args);
+  return { ...facts, snapshot: { ...facts.snapshot, sizeBytes: 1024 } };
+};
+
 describe('phases', () => {
   const everything = '(etcd apiserver controller-manager scheduler)';
   const controlPlane = '(apiserver controller-manager scheduler)';
   test('restores three kubeadm nodes', () => {
-    expect(lines(planRestore(factsOf(three)))).toEqual([
+    expect(lines(planRestore(withSmallSnapshot(three)))).toEqual([
       'stage: cp1 receive',
       `prepare: cp1 safeguard, build, rehearse${everything}; cp2 receive<cp1, build, rehearse${everything}; cp3 receive<cp1, build, rehearse${everything}`,
       `stop-control-plane!: cp1 stop${controlPlane}; cp2 stop${controlPlane}; cp3 stop${controlPlane}`,
@@ -104,7 +110,7 @@ describe('phases', () => {
 
   test('fences a left-out node before etcd starts, and omits it from the new cluster', () => {
     const leftOut = [{ node: 'cp3', declaredDead: true, hasAgent: true as const }];
-    const plan = planRestore(factsOf(three.slice(0, 2), { leftOut }));
+    const plan = planRestore(withSmallSnapshot(three.slice(0, 2), { leftOut }));
     expect(lines(plan)).toEqual([
       'stage: cp1 receive',
       `prepare: cp1 safeguard, build, rehearse${everything}; cp2 receive<cp1, build, rehearse${everything}`,
@@ -168,23 +174,21 @@ describe('phases', () => {
   });
 
   test.each([
-    ['an upload', 3, false, 'stage: cp1 receive; cp2 receive<cp1; cp3 receive<cp1', 'cp1'],
-    ['a fetched backup', 3, true, 'stage: cp1 receive', 'cp1'],
-    ['an upload with one old agent', 2, false, 'stage: cp1 receive', undefined],
-  ])('shares the work on a large snapshot if all agents can: %s', (_what, newAgents, isFetched, stage, by) => {
-    const input = factsOf(three.map((state, at) => ({ ...state, sharesBuild: at < newAgents })));
+    ['an upload', false, 'stage: cp1 receive; cp2 receive<cp1; cp3 receive<cp1', 'cp1'],
+    ['a fetched backup', true, 'stage: cp1 receive', 'cp1'],
+  ])('shares the work on a large snapshot: %s', (_what, isFetched, stage, by) => {
+    const input = factsOf(three);
     const plan = planRestore({ ...input, isFetched, snapshot: { ...input.snapshot, sizeBytes: 1e9 } });
     expect(lines(plan)[0]).toBe(stage);
     expect(stepsOf(plan, 'build').map(({ does }) => does.shared?.by)).toEqual([by, by, by]);
     expect(stepsOf(plan, 'safeguard')).toHaveLength(1);
   });
 
-  test.each([3, 2])('uses the GMAC only if all three agents understand it, and %d do', (newAgents) => {
+  test('gives every node the GMAC', () => {
     const gmac = { key: 'a'.repeat(32), tag: 'b'.repeat(32) };
-    const input = factsOf(three.map((state, at) => ({ ...state, checksGmac: at < newAgents })));
+    const input = factsOf(three);
     const plan = v.parse(planSchema, planRestore({ ...input, snapshot: { ...input.snapshot, gmac } }));
-    const expected = newAgents === 3 ? gmac : undefined;
-    expect(stepsOf(plan, 'receive').map(({ does }) => does.gmac)).toEqual([expected, expected, expected]);
+    expect(stepsOf(plan, 'receive').map(({ does }) => does.gmac)).toEqual([gmac, gmac, gmac]);
   });
 
   test('gives etcd a grace period, but not the control plane', () => {
@@ -194,7 +198,7 @@ describe('phases', () => {
 
   test('stages the snapshot on the chosen first node, whatever the node order', () => {
     const plan = planRestore(factsOf(three, { uploadNode: 'cp3' }));
-    expect(lines(plan)[0]).toBe('stage: cp3 receive');
+    expect(lines(plan)[0]).toMatch(/^stage: cp3 receive;/);
     expect(stepsOf(plan, 'receive').map(({ node, does }) => `${node}<${does.from ?? ''}`)).toEqual([
       'cp3<',
       'cp1<cp3',
@@ -323,7 +327,7 @@ describe('the safety snapshot', () => {
     ['comes from every node with data if none answers', [silent('cp1'), empty('cp2'), silent('cp3')], ['cp1', 'cp3']],
     ['is skipped if no node has data', [empty('cp1'), empty('cp2'), empty('cp3')], []],
   ])('%s', (_what, nodeStates, saved) => {
-    expect(stepsOf(planRestore(factsOf(nodeStates)), 'safeguard').map(({ node }) => node)).toEqual(saved);
+    expect(stepsOf(planRestore(withSmallSnapshot(nodeStates)), 'safeguard').map(({ node }) => node)).toEqual(saved);
   });
 });
 

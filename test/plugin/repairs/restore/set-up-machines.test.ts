@@ -103,10 +103,10 @@ test.each<[what: string, replies: () => object, nodes: string[], gap: RegExp | u
   ['answer', () => ({ cp2: {}, etcd1: { bundle: sealed } }), ['etcd1'], undefined],
   ['have no agents', () => ({ cp2: {} }), [], /have no agents/],
   [
-    'include one with an old agent',
+    'include one whose agent fails',
     () => ({ etcd1: { bundle: sealed }, etcd2: new Failure({ reason: 'unknown-request', what: 'unknown' }) }),
     ['etcd1'],
-    /files of etcd2 are not included: its agent is too old/,
+    /files of etcd2 are not included: unknown/,
   ],
   ['run a static pod', () => ({ etcd1: { bundle: { ...sealed, whyUnusable: 'why' } } }), [], /set up by hand: why/],
 ])('a backup says what it covers if the etcd machines %s', async (_, replies, nodes, gap) => {
