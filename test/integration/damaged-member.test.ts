@@ -262,7 +262,7 @@ test(
     ]) {
       const ran = expectCode(await plugin(...command, '-o', 'json'), 0);
       expect(JSON.parse(ran.stdout)).toMatchObject({ node: leader, pagesChecked: true });
-      for (const node of damaged) expect(ran.stderr).toContain(`warning: the database of ${node} is damaged`);
+      for (const node of damaged) expect(ran.stderr).toContain(`the database of ${node} is damaged; saving from`);
     }
     done(await plugin('snapshot', 'verify', 'latest', '--store', 'disk'));
     const [first = '', second = ''] = damaged;

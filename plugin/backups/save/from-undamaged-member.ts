@@ -9,7 +9,7 @@ import { keepSnapshot, type PlannedFile } from '../kept/keep-file.ts';
 import { saveSnapshot } from './save.ts';
 
 /**
- * Saves from the best member that can be reached and has an intact database, and warns about each that it skips. If the
+ * Saves from the best member that can be reached and has an intact database, and names each that it skips. If the
  * user named a member, tries only that member.
  * @throws {Failure} `member-damaged` if no intact member is left; failures of `resolveSnapshotSourceNode` and `save`.
  */
@@ -51,7 +51,7 @@ export async function saveFromUndamagedMember<Result>(
       });
       terminal.note(
         inLines([
-          `warning: ${problem}; saving from ${nextNode.name} instead`,
+          `${problem}; saving from ${nextNode.name} instead`,
           `  why   ${error.why ?? error.what}`,
           advise`  next  $ kubectl etcd doctor`,
         ]),
