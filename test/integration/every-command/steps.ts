@@ -91,7 +91,7 @@ const withoutNode: readonly Step[] = [
   ['__etcdctl --endpoints {endpoint} snapshot save stand-in', 0, /Snapshot saved at/],
   ['__etcdutl snapshot status stand-in -w fields', 0, /"Revision" : \d/],
   ['snapshot save s3://etcd/endpoint --endpoints {endpoint} --encrypt-to {recipient}', 0, /Saved .*\.zst\.age to s3:/],
-  ['snapshot save s3://etcd/endpoint --endpoints {endpoint}', 5, /holds encrypted backups/],
+  ['snapshot save s3://etcd/endpoint --endpoints {endpoint}', 5, /needs a key/],
 ];
 
 const stores: readonly Step[] = [
