@@ -40,7 +40,9 @@ const context: CommandContext = {
     const { runningCommand } = stepTerminal;
     await using stepResources = new AsyncDisposableStack();
     stepResources.defer(() => void (stepTerminal.runningCommand = runningCommand));
-    const run: CommandContext['run'] = async (action) => void (await action());
+    const run: CommandContext['run'] = async (action) => {
+      await action();
+    };
     const stepContext = { ...context, terminal: stepTerminal, resources: stepResources, run };
     await kubectlEtcd(stepContext, args).parseAsync(args, { from: 'user' });
   },

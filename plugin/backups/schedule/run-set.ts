@@ -239,10 +239,11 @@ export async function testNotifications(
   progress.end();
   const failureMessages: Message[] = [];
   for (const [node, reply] of replies) {
-    if (reply instanceof Failure)
+    if (reply instanceof Failure) {
       failureMessages.push(advise`${node} sent no test message: ${formatFailureSummary(reply)}`);
-    else if (reply.deliveries.length === 0) failureMessages.push(`${node} sent no test message: it is not updated yet`);
-    else {
+    } else if (reply.deliveries.length === 0) {
+      failureMessages.push(`${node} sent no test message: it is not updated yet`);
+    } else {
       for (const { to: target, why } of reply.deliveries) {
         if (why === undefined) terminal.note(`${node}: ${target} accepted the test message`);
         else failureMessages.push(`${node} cannot notify ${target}: ${why}`);

@@ -82,8 +82,9 @@ export async function assertAgentsMatch(connection: ClusterConnection, signal: A
     }),
   );
   signal.throwIfAborted();
-  for (const outcome of outcomes)
+  for (const outcome of outcomes) {
     if (outcome.status === 'rejected' && isOtherProtocol(outcome.reason)) throw outcome.reason;
+  }
 }
 
 /** Failures specific to one agent, such as being unreachable or not enrolled. Another agent may succeed. */
