@@ -48,8 +48,9 @@ export async function tryLogin(file: string, options: Options): Promise<LoginRes
     const isMissing = error instanceof Failure && error.reason === 'host-file-missing';
     return { trouble: isMissing ? 'missing' : 'unusable', why: messageOf(error) } as const;
   });
-  if (login === undefined)
+  if (login === undefined) {
     return { unchecked: `${file} uses a login method or setting that the agent cannot test`, isUntestable: true };
+  }
   if ('trouble' in login) return { failure: login };
   const { server, identity, ...tls } = login;
   using deadline = new Deadline(requestTimeoutMs, options.signal);

@@ -54,6 +54,8 @@ export type InspectedNode = { readonly [Name in Exclude<FactName, 'state'>]?: Fa
   /** Measured along with `details`. */
   readonly clock?: ClockOffset | undefined;
   readonly hash?: KeySpaceHash | undefined;
+  /** Set if `hash` was asked for, but the request timed out or failed. */
+  readonly hashFailure?: Failure | undefined;
   /** What the agent has noticed about its own member. Only `status` asks for it, instead of `details` and `data`. */
   readonly selfCheck?: SelfCheck | undefined;
   /** The agent's build. Absent if unknown. */

@@ -14,7 +14,7 @@ import { programVersion } from '../../core/base/versions/version.ts';
 import type { AgentSession } from '../connect/agent/agent-session.ts';
 import { openShortRequestSession, type ClusterConnection, getNodeByName } from '../connect/agent/connection.ts';
 import { isForbidden } from '../connect/agent/ask-agents.ts';
-import { noAnswerFailure } from './ask-agent.ts';
+import { isCheckFailure, noAnswerFailure } from './ask-agent.ts';
 import { checkStoresTimeoutMs } from './backup-states.ts';
 import {
   type Cluster,
@@ -299,6 +299,7 @@ function withHash(node: InspectedNode, hashResult: KeySpaceHash | Failure | unde
   if (!(hashResult instanceof Failure)) {
     return { ...node, hash: hashResult, backups: backups && { ...backups, damage: undefined } };
   }
+  if (!isMemberDamaged(hashResult)) return { ...node, hashFailure: hashResult };
   const damage = {
     foundAt: backups?.damage?.foundAt ?? new Date().toISOString(),
     why: hashResult.why ?? hashResult.what,
@@ -332,10 +333,11 @@ async function fetchHashes(
       const request = inspectionApi.hash.request({ query: { revision } });
       const hash = await getSession(name)
         .then((session) => session.ask(request, { timeoutMs, signal: deadline.signal }))
-        // Ignore errors other than damage. The revision may have been compacted meanwhile, or etcd may be busy, which
-        // just leaves nothing to compare.
-        .catch((error: unknown) => (isMemberDamaged(error) ? error : undefined));
-      return hash === undefined ? [] : [[name, hash]];
+        .catch((error: unknown) => noAnswerFailure(error, name, timeoutMs));
+      // Kubernetes compacts every five minutes, which may just have taken the revision away.
+      const isHarmless =
+        hash instanceof Failure && (!isCheckFailure(hash) || /has been compacted/.test(hash.why ?? ''));
+      return isHarmless ? [] : [[name, hash]];
     });
   });
   return new Map((await Promise.all(requests)).flat());

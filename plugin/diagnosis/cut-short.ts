@@ -29,7 +29,7 @@ const exemptFacts: readonly FactName[] = ['data', 'earlierData'];
 
 export function cutShortChecks(cluster: Cluster): CutShortCheck[] {
   return reachableNodes(cluster).flatMap((node) => {
-    const { name, unread, unreadableObjects } = node;
+    const { name, unread, unreadableObjects, hashFailure } = node;
     const failedFacts = factNames.flatMap((fact) => {
       const failure = exemptFacts.includes(fact) ? undefined : unread[fact];
       if (failure === undefined || !isCheckFailure(failure)) return [];
@@ -38,6 +38,9 @@ export function cutShortChecks(cluster: Cluster): CutShortCheck[] {
     return [
       ...failedFacts,
       ...unfinishedParts(node),
+      ...(hashFailure === undefined
+        ? []
+        : [{ subject: 'whether the members have the same data', why: hashFailure.what }]),
       ...(unreadableObjects?.isComplete === false
         ? [{ subject: 'whether all objects are readable', why: 'the scan ended before it had read all objects' }]
         : []),

@@ -87,11 +87,20 @@ export function effectsOf(plan: Plan, { nodeStates }: Cluster): Effect[] {
 function apiServerEffects(plan: Plan): Effect[] {
   const lastEffects = new Map<string, EffectKind>();
   for (const { node, does: step } of allSteps(plan)) {
+    if (step.kind === 'start-component' || step.kind === 'put-back-files') lastEffects.delete(node);
     const hasApiServer = 'workloads' in step && step.kind !== 'rehearse' && step.workloads.some(isApiServer);
     if (!hasApiServer && step.kind !== 'kubeadm-join') continue;
     lastEffects.set(node, step.kind === 'stop' ? 'retire-api-server' : 'start-api-server');
   }
   return [...lastEffects].map(([node, does]) => ({ does, node }));
+}
+
+/**
+ * The nodes whose API server the plan stops and doesn't start again. An exec into a pod on such a node may then fail,
+ * because the kubelet can't authorize the request.
+ */
+export function nodesLosingApiServer(plan: Plan): string[] {
+  return apiServerEffects(plan).flatMap(({ does, node }) => (does === 'retire-api-server' ? node : []));
 }
 
 function issuersOf(step: Step, node: string): string[] {

@@ -12,7 +12,8 @@ import { askEachAgent } from '../../connect/agent/ask-agents.ts';
 import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import { runOnNodeAdvice } from '../../connect/container-nodes.ts';
 import type { CommandContext } from '../../connect/context.ts';
-import { lockOutRefusal, nodesLosingApiServer } from './only-api-server.ts';
+import { nodesLosingApiServer } from '../../safety/effects.ts';
+import { lockOutRefusal } from './only-api-server.ts';
 
 export type CoordinatorCandidates = ReadonlyMap<string, CoordinatorCandidate | Failure>;
 

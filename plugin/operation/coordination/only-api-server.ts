@@ -1,11 +1,11 @@
 /** Works out whether a plan could lock out a user who reaches the nodes only through the API server. Pure. */
 import { inLines, type Message } from '../../../core/base/errors/advice.ts';
 import { advise, refusalFailure, type Failure } from '../../../core/base/errors/failure.ts';
-import { allSteps, type Plan, type StepKind } from '../../../core/cluster/operation/plan.ts';
-import { isApiServer } from '../../../core/cluster/operation/workload.ts';
+import type { Plan, StepKind } from '../../../core/cluster/operation/plan.ts';
 import { hostOf } from '../../../core/base/network/url.ts';
 import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import { runOnNodeAdvice } from '../../connect/container-nodes.ts';
+import { nodesLosingApiServer } from '../../safety/effects.ts';
 
 /** These steps may pause etcd, but everything runs again when they end. */
 const nonDisruptiveSteps = new Set<StepKind>(['settle', 'compact', 'defragment', 'disarm']);
@@ -14,20 +14,6 @@ const nonDisruptiveSteps = new Set<StepKind>(['settle', 'compact', 'defragment',
 export function mustFinish({ phases }: Plan, { hasOnlyApiServer }: ClusterConnection): boolean {
   const steps = phases.flatMap((phase) => (phase.touches === true ? phase.steps : []));
   return hasOnlyApiServer === true && steps.some(({ does }) => !nonDisruptiveSteps.has(does.kind));
-}
-
-/**
- * The nodes whose API server the plan stops and doesn't start again. An exec into a pod on such a node may then fail,
- * because the kubelet can't authorize the request.
- */
-export function nodesLosingApiServer(plan: Plan): string[] {
-  const stoppedNodes = new Set<string>();
-  for (const { node, does: step } of allSteps(plan)) {
-    if (step.kind === 'stop' && step.workloads.some(isApiServer)) stoppedNodes.add(node);
-    if (step.kind === 'start' && step.workloads.some(isApiServer)) stoppedNodes.delete(node);
-    if (step.kind === 'start-component' || step.kind === 'put-back-files') stoppedNodes.delete(node);
-  }
-  return [...stoppedNodes];
 }
 
 /** @throws {Failure} `no-way-past-api-server` if the kubeconfig names an API server that would never come back. */

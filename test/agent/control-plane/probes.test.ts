@@ -12,7 +12,7 @@ const server = createServer(({ url = '', headers }, response) => {
   response.writeHead(headers.authorization === 'secret' ? 200 : Number(url.slice(1).replace('health', '200'))).end();
 });
 beforeAll(() => listenLocally(server));
-afterAll(() => void server.close().closeAllConnections());
+afterAll(() => server.close().closeAllConnections());
 
 async function send(livenessProbe: unknown, { port } = server.address() as AddressInfo) {
   const containers = [{ name: 'etcd', ports: [{ name: 'probe-port', containerPort: port }], livenessProbe }];

@@ -25,6 +25,7 @@ test.each<[string, Partial<InspectedNode>]>([
     kubernetesWith({ checks: [{ name: 'logins', problems: [], unchecked: 'late', isCutShort: true }] }),
   ],
   ["Kubernetes' webhooks and leases", kubernetesWith({ unchecked: 'late', isCutShort: true })],
+  ['whether the members have the same data', { hashFailure: agentSilent }],
   ['whether all objects are readable', { unreadableObjects: { objects: [], count: 0, isComplete: false } }],
 ])('warns that it could not check %s', (subject, node) => {
   const { diagnosis, exit } = diagnose(clusterWith(node));
