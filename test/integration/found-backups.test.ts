@@ -96,10 +96,9 @@ test('with no data left, doctor offers the intact backup with the highest revisi
   expect(await keys()).toBe(40);
 });
 
-test('restore chooses in a folder on a node, and needs consent for a snapshot of events', async () => {
-  const planned = done(await scene.plugin('restore', `node://n1${onNode('var/backups')}`, '--dry-run', '-o', 'json'));
-  expect(planned.stderr).toMatch(/Using node:.*night 1\.db\.gz/);
-  expect(JSON.parse(planned.stdout)).toHaveProperty('warnings.0', expect.stringMatching(/night 2\.db.* truncated/));
+test('restore refuses to pass over a damaged backup on a node, and needs consent for a snapshot of events', async () => {
+  const refused = expectCode(await scene.plugin('restore', `node://n1${onNode('var/backups')}`, '--dry-run'), 5);
+  expect(refused.stderr).toMatch(/night 1\.db\.gz may not be the newest[^]*night 2\.db.* truncated/);
   const { stdout } = done(await scene.plugin('snapshot', 'list', `node://n1${onNode('var/backups')}`));
   expect(stdout).toMatch(/night 1\.db\.gz .* 42 .* cluster 91fe22b0/);
   const events = join(work, 'events.db');
