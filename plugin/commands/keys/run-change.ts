@@ -66,8 +66,9 @@ async function readNewValue({ value, flags, context }: Parameters<typeof runPut>
     throw wrongUsage('the value is not UTF-8 text', 'give it with --file FILE, or on standard input');
   }
   if (value !== undefined) return Buffer.from(value);
-  if (flags.file !== undefined)
+  if (flags.file !== undefined) {
     return await readValueFile(flags.file, await loadDecryptionKeys(flags.identity, context));
+  }
   if (context.terminal.input.isTTY === true) throw wrongUsage('there is no value', valueAdvice);
   const stdinValue = await buffer(context.terminal.input);
   if (stdinValue.length > 0) return stdinValue;

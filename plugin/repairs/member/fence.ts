@@ -324,8 +324,9 @@ async function saveAndFindOldWrites(
     );
     signal.throwIfAborted();
     if (saved instanceof Failure) writes.push({ node, keptRevision, unread: saved.message });
-    else
+    else {
       writes.push({ node, keptRevision, file: saved.file, revision: saved.manifest.revision, changed: saved.changed });
+    }
   }
   return writes;
 }
