@@ -231,8 +231,8 @@ export function mayBeLeftover(
 
 /**
  * Whether `copy` is left over from an earlier cluster, while `currentCopy` belongs to the cluster that the agents were
- * installed for. A lone member may be a wiped node that got its agent afterwards, so it counts only if the other data was
- * out of use before it began.
+ * installed for. Wiped nodes may have got their agents after they started that cluster by accident, so `copy` must also
+ * have been out of use before it began.
  */
 export function isLeftover(
   copy: MemberDataCopy,
@@ -242,7 +242,7 @@ export function isLeftover(
   if (installedUid === undefined || currentCopy.uid !== installedUid || copy.uid === installedUid) return false;
   if (!isFromNewerCluster(currentCopy, copy) && !wasFoundedAfter(currentCopy, copy)) return false;
   const idleMs = Date.parse(currentCopy.createdAt ?? currentCopy.firstRanAt ?? '') - Date.parse(copy.writtenAt ?? '');
-  return (currentCopy.members?.length ?? 0) > 1 || idleMs >= sameIncidentWindowMs;
+  return idleMs >= sameIncidentWindowMs;
 }
 
 /** Whether the cluster of `copy` was founded after the other one. False if the order is unknown. */

@@ -201,6 +201,12 @@ test.each<[string, installedFor: string | undefined, NodeObservation[], string]>
   ],
   ['the later one has one member', 'later', [laterAlone, earlier], 'n1'],
   ['the later one may be a wiped node', 'later', [laterAlone, stopped('n3', earlierOn('n3', today))], 'divided'],
+  [
+    'the later one may be two wiped nodes',
+    'later',
+    [...laterPair(stopped), stopped('n3', earlierOn('n3', today))],
+    'divided',
+  ],
   ['the later one is empty', undefined, [stopped('n1', refounded({})), earlier], 'n3'],
   ['only the earlier one serves', 'later', [...laterPair(stopped), earlierAlone], 'divided'],
   ['both serve', 'later', [...laterPair(serving), earlierAlone], 'n1,n2'],

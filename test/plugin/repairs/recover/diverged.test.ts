@@ -85,10 +85,11 @@ test("warns about the survivor's corrupt values, and gives the salvage that corr
 
 test("doesn't replace the running cluster that the agents were installed for with an older cluster's data", () => {
   const ofNewCluster = (node: string) => ({
-    ...endingAt(node, 2, 2_000, { uid: '91fe22b0' }, { origin: 'empty' }),
+    ...endingAt(node, 2, 2_000, { uid: '91fe22b0', createdAt: '2026-04-01T00:00:00Z' }, { origin: 'empty' }),
     status: healthy(node).status,
   });
-  const nodeStates = [endingAt('cp1', 7, 9_000, { uid: 'older' }), ofNewCluster('cp2'), ofNewCluster('cp3')];
+  const leftover = endingAt('cp1', 7, 9_000, { uid: 'older', writtenAt: '2026-01-01T00:00:00Z' });
+  const nodeStates = [leftover, ofNewCluster('cp2'), ofNewCluster('cp3')];
   const cluster = clusterWith({ nodes: known, nodeStates, unreachableNodes: new Map() });
   expect(() => checkRecoverable({ from: undefined, dead: [] }, cluster)).toThrow('quorum is not lost');
 });
