@@ -96,10 +96,10 @@ export function shouldRollBackUnattended(plan: Plan, { steps, served, undoing }:
   // A member that has left can't return with its old data.
   if (begunSteps.some(({ does }) => does.kind === 'member-remove')) return false;
   // Unless the plan has stopped API servers, we don't control etcd's clients. They can write as soon as the new cluster
-  // has a quorum.
+  // has a quorum. A start that is still running may succeed at any moment.
   const exchangeCount = begunSteps.filter(({ does }) => does.kind === 'exchange').length;
   const startCount = begunSteps.filter(
-    ({ id, does }) => does.kind === 'start' && does.workloads.some(isEtcd) && steps.get(id) === 'done',
+    ({ id, does }) => does.kind === 'start' && does.workloads.some(isEtcd) && steps.get(id) !== 'failed',
   ).length;
   const hasStoppedClients = begunSteps.some(({ does }) => does.kind === 'stop' && does.workloads.some(isApiServer));
   if (exchangeCount > 0 && startCount * 2 > exchangeCount && !hasStoppedClients) return false;

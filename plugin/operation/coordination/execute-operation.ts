@@ -169,6 +169,9 @@ function localCoordinatorContext(
   let mayHaveStopped = plan.phases.some(
     ({ touches, steps }) => touches === true && steps.some(({ id }) => states.has(id)),
   );
+  // A resume finds the cluster already changed. Clients may have used the new data since, or through a node that is now
+  // dead, and the journals wouldn't show it.
+  const isUnattended = !mayHaveStopped && (context.onFailure === 'unattended' || context.onFailure === 'roll-back');
   const stopController = new AbortController();
   const { signal } = stopController;
   const onSignal = () => {
@@ -183,7 +186,7 @@ function localCoordinatorContext(
     states,
     prepareStep,
     signal,
-    isUnattended: context.onFailure === 'unattended' || context.onFailure === 'roll-back',
+    isUnattended,
     agents: agentConnectionsOf(connection),
     claim: { term, by: `${defaultAccessFileOwner()} (process ${process.pid})` },
     emit: (event) => {

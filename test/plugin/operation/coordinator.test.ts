@@ -17,7 +17,18 @@ import { runRollback } from '../../../plugin/operation/resume/run-rollback.ts';
 import { runOperation, type RunOperationOptions } from '../../../plugin/operation/run-operation.ts';
 import { agentConnectionsOf } from '../../../plugin/operation/session.ts';
 import { assumeReviewed } from '../../../plugin/safety/review.ts';
-import { journals, parts, plan, shutGate, signal, spoil, takeUpAll, until, agents } from './gated-agents.ts';
+import {
+  journals,
+  parts,
+  plan,
+  runUntilFailure,
+  shutGate,
+  signal,
+  spoil,
+  takeUpAll,
+  until,
+  agents,
+} from './gated-agents.ts';
 import { snapshot } from './harmless-plans.ts';
 
 beforeEach(() => {
@@ -130,6 +141,22 @@ describe('with --yes', () => {
     expect(await ended).toMatchObject({ reason: 'not-followed', exit: 6 });
     release();
     await untilState(/^done$/);
+  });
+
+  test('the nodes may roll back a new operation by themselves, but not one that is resumed half-way', async () => {
+    const mayRollBackAt = async (gate: string, start: () => Promise<unknown>) => {
+      const held = shutGate(gate);
+      agents.fetched.length = 0;
+      const ended = catchFailure(start());
+      await until(() => agents.fetched.includes(gate));
+      const job = readFileSync(join(agents.store('n1').folderOf(plan.id), 'job.json'), 'utf8');
+      held.resolve(Buffer.from('another file'));
+      await ended;
+      return job.includes('"isUnattended":true');
+    };
+    expect(await mayRollBackAt('n3 c', () => runUntilFailure(unattended))).toBe(true);
+    const resume = () => runResume({ ...parts(plan.id), context: { ...agents.context(), ...unattended } });
+    expect(await mayRollBackAt('n3 c', resume)).toBe(false);
   });
 
   test.each([

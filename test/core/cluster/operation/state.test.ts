@@ -133,6 +133,7 @@ describe('an unattended restore that has failed', () => {
     ['an API server may have used the new data', false, `${exchanged}, start done, serve failed`],
     ["etcd doesn't start, and has other clients", true, `${exchanged}, start failed`, onlyEtcd],
     ['other clients may have used the new data', false, `${exchanged}, start done`, onlyEtcd],
+    ['other clients may be about to use the new data', false, `${exchanged}, start begun`, onlyEtcd],
     ['the cluster was down before', false, exchanged, { ...restoreWith(), servedBefore: undefined }],
     ['no node had data', false, exchanged, restoreWith({ exchange: { kind: 'exchange', hadMember: false } })],
     [
