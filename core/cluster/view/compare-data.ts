@@ -229,10 +229,13 @@ export function mayBeLeftover(
   return Math.min(...gapsMs) >= sameIncidentWindowMs;
 }
 
+/** Data that was idle for less may be from an outage, during which somebody wiped a node to get it running. */
+const leftoverIdleMs = 7 * 86_400_000;
+
 /**
  * Whether `copy` is left over from an earlier cluster, while `currentCopy` belongs to the cluster that the agents were
  * installed for. Wiped nodes may have got their agents after they started that cluster by accident, so `copy` must also
- * have been out of use before it began.
+ * have been out of use long before it began.
  */
 export function isLeftover(
   copy: MemberDataCopy,
@@ -242,7 +245,7 @@ export function isLeftover(
   if (installedUid === undefined || currentCopy.uid !== installedUid || copy.uid === installedUid) return false;
   if (!isFromNewerCluster(currentCopy, copy) && !wasFoundedAfter(currentCopy, copy)) return false;
   const idleMs = Date.parse(currentCopy.createdAt ?? currentCopy.firstRanAt ?? '') - Date.parse(copy.writtenAt ?? '');
-  return idleMs >= sameIncidentWindowMs;
+  return idleMs >= leftoverIdleMs;
 }
 
 /** Whether the cluster of `copy` was founded after the other one. False if the order is unknown. */

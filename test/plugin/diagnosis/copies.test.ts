@@ -1,6 +1,7 @@
 /** Whether the cluster serves the best copy of its data. */
 import { describe, expect, test } from '@jest/globals';
 import type { NodeData } from '../../../core/base/protocol/node-data.ts';
+import { clusterOf } from '../../../plugin/cluster/cluster.ts';
 import { rankCopies } from '../../../plugin/diagnosis/copies.ts';
 import { checkRecoverable } from '../../../plugin/repairs/recover/refusals.ts';
 import { controlPlaneOf } from '../repairs/config-repair/control-planes.ts';
@@ -158,7 +159,7 @@ describe('an empty cluster on two members that has overtaken the third', () => {
 
   function withUnknownUid(oldOrigin: Partial<Copy>) {
     const cluster = inspectionOf(nodesOf('serves', [{ ...withNamespaces[0], ...oldOrigin }, withNamespaces[1]]));
-    return { ...cluster, identity: { ...cluster.identity, uid: undefined } };
+    return clusterOf({ ...cluster, identity: { ...cluster.identity, uid: undefined } });
   }
 
   test("is replaced without a known UID if the third member's data was in use until then", () => {

@@ -207,6 +207,12 @@ test.each<[string, installedFor: string | undefined, NodeObservation[], string]>
     [...laterPair(stopped), stopped('n3', earlierOn('n3', today))],
     'divided',
   ],
+  [
+    'a node was wiped on the second day of an outage',
+    'later',
+    [laterAlone, stopped('n3', earlierOn('n3', '2026-03-30T12:00:00Z'))],
+    'divided',
+  ],
   ['the later one is empty', undefined, [stopped('n1', refounded({})), earlier], 'n3'],
   ['only the earlier one serves', 'later', [...laterPair(stopped), earlierAlone], 'divided'],
   ['both serve', 'later', [...laterPair(serving), earlierAlone], 'n1,n2'],
