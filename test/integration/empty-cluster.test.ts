@@ -14,7 +14,7 @@ interface Variant {
   readonly isPair?: true;
   readonly hasNamespace?: true;
   readonly isStopped?: true;
-  readonly command: 'doctor --fix --allow-data-loss' | 'recover';
+  readonly command: 'doctor --fix --allow-data-loss' | 'recover --allow-data-loss';
 }
 
 const fix = 'doctor --fix --allow-data-loss';
@@ -26,7 +26,7 @@ testRows<[string, Variant]>({
     ['has the old IDs, and serves', { hasNamespace: true, command: fix }],
     ['has another ID, and serves beside the third member', { isPair: true, hasNamespace: true, command: fix }],
     ['has no kube-system namespace, and has stopped', { isStopped: true, command: fix }],
-    ['has no kube-system namespace, and serves', { command: 'recover' }],
+    ['has no kube-system namespace, and serves', { command: 'recover --allow-data-loss' }],
   ],
 })(
   "keeps the third member's data if the new cluster %s",

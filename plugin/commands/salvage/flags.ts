@@ -1,4 +1,5 @@
 import {
+  allowDataLossFlag,
   consentFlags,
   deadNodesFlag,
   ageIdentityFlag,
@@ -22,6 +23,7 @@ export const salvageFlags = {
   ...deadNodesFlag('With --restore: nodes that are powered off for good'),
   '--different-cluster <name>': 'With --restore: allow data from this other cluster',
   ...consentFlags,
+  ...allowDataLossFlag,
   ...lostDiskFlag,
   ...trustPeerUrlFlag,
   '--dry-run': 'Show the report, but write no snapshot and change nothing',

@@ -108,7 +108,7 @@ export const membership: readonly Disaster[] = [
       /removed n1, n2, which exit as long as it runs[^]*only the data of n1, n2:\s+kubectl etcd recover --node n[12]\n/,
     byHand: async (scene) => {
       const [, node = ''] = /recover --node (n\d)/.exec((await scene.plugin('doctor')).stdout) ?? [];
-      done(await scene.plugin('recover', '--node', node, '--yes', '--cluster-name', 'local'));
+      done(await scene.plugin('recover', '--node', node, '--allow-data-loss', '--yes', '--cluster-name', 'local'));
     },
     injure: async (scene) => {
       await scene.powerCut('n3');
