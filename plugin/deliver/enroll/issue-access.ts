@@ -33,7 +33,9 @@ export function termsOf(oldAccess: NetworkAccessFile | undefined): AccessTerms {
     return { holder: defaultAccessFileOwner(), role: 'admin', lifeSeconds: parseLifetime(defaultLifetime) };
   }
   const { holder, certificate, issuedAt, expiresAt } = oldAccess;
-  const lifeSeconds = Math.max(minLifeSeconds, Math.round((Date.parse(expiresAt) - Date.parse(issuedAt)) / 1000));
+  // Round to minutes, because a certificate's expiry is cut to whole seconds.
+  const minutes = Math.round((Date.parse(expiresAt) - Date.parse(issuedAt)) / 60_000);
+  const lifeSeconds = Math.max(minLifeSeconds, 60 * minutes);
   return { holder, role: accessRoleOf(readCertificate(certificate).role), lifeSeconds };
 }
 
