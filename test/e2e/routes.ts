@@ -326,7 +326,7 @@ export const withCronJob: OpenRoute = async ({ stage, plugin, file }) => {
         .filter((candidate) => /\.db(\.\w+)?\.age$/.test(candidate))
         .sort()
         .at(-1) ?? '';
-    return Promise.resolve([join(onHost, name), '--identity', keyFile]);
+    return Promise.resolve([join(onHost, name), '--identity', keyFile, '--allow-unsigned']);
   };
   // The job needs the image, although the agents don't.
   await loadAgentImage(undefined);

@@ -2,6 +2,8 @@ import { describe, expect, test } from '@jest/globals';
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { basename, join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { parse } from 'yaml';
+import { generateAgeIdentity } from '../../core/backups/seal/new-identity.ts';
 import type { StoreReference } from '../../core/backups/store-messages.ts';
 import { backupApi, scheduleApi } from '../../core/api/routes/backups.ts';
 import type { BodyOf } from '../../core/api/routes/endpoint.ts';
@@ -10,6 +12,7 @@ import { shrinkId } from '../../core/data/snapshot/answers.ts';
 import { connectByAccessFile, type NetworkAccessFile } from '../../plugin/connect/agent/access-file.ts';
 import type { ClusterConnection } from '../../plugin/connect/agent/connection.ts';
 import { termsOf } from '../../plugin/deliver/enroll/issue-access.ts';
+import { checkout } from '../lab/where.ts';
 import { asking, lastOf } from '../support/local/ask-agents.ts';
 import { done as succeeded, expectCode } from '../support/local/expect-code.ts';
 import type { LocalCluster } from '../support/local/local-cluster.ts';
@@ -30,6 +33,10 @@ useLocalCluster({ tls: true }, async (ready) => {
   ({ cluster, work } = ready);
   connection = await connectByAccessFile(cluster.accessFile, AbortSignal.timeout(30_000));
 });
+
+interface CronJob {
+  spec: { jobTemplate: { spec: { template: { spec: { initContainers: { command: string[]; args: string[] }[] } } } } };
+}
 
 const etcdctl = (argv: readonly string[], input = '') => cluster.etcdctl('n1', argv, input);
 const directory = (name: string) => {
@@ -138,6 +145,41 @@ describe('`snapshot prune` of a directory', () => {
     writeFileSync(join(work, 'renewed.json'), '{ "cut short');
     expect(expectCode(await save('--overwrite'), 5).stderr).toContain('cannot tell which role');
     expect(await termsAfter('--overwrite', '--role', 'read-only')).toMatchObject({ role: 'read-only' });
+  }, 60_000);
+
+  test('the example CronJob needs a key, and makes room even if it cannot save', async () => {
+    succeeded(await plugin('access', 'save', 'cronjob.json', '--name', 'cronjob', '--role', 'backup'));
+    const [volume, { recipient }] = [directory('claim'), await generateAgeIdentity()];
+    const environment = { ...cluster.environment, KUBECTL_ETCD_ACCESS: join(work, 'cronjob.json') };
+    const example = readFileSync(join(checkout, 'manifests/examples/cronjob-to-pvc.yaml'), 'utf8')
+      .replaceAll('/usr/local/bin/node', process.execPath)
+      .replaceAll('/usr/local/lib/kubectl-etcd', join(checkout, 'dist/program'))
+      .replaceAll('/backups', volume)
+      .replace('prod-eu1', 'local');
+    /** Runs the containers that come before the last prune. @returns their exit codes. */
+    const runJob = async (text: string) => {
+      const containers = (parse(text) as CronJob).spec.jobTemplate.spec.template.spec.initContainers;
+      const codes = [];
+      for (const {
+        command: [program = '', ...rest],
+        args,
+      } of containers) {
+        codes.push((await runPlugin([...rest, ...args], { program, environment })).code);
+      }
+      return codes;
+    };
+    const backups = () => snapshotFilesIn(volume).filter((name) => name.endsWith('.age'));
+    // With only this file in the folder, the first prune fails.
+    writeFileSync(join(volume, 'theirs.db'), 'not ours');
+    const filledIn = example.replace('YOUR-AGE-RECIPIENT', recipient);
+    expect([await runJob(filledIn), await runJob(filledIn)].flat()).toEqual([0, 0, 0, 0]);
+    const [, newest] = backups();
+    expect(
+      await runJob(
+        example.replace('--keep-last=12', '--keep-last=1').replaceAll(/--keep-(daily|weekly)=\d/g, '--keep-$1=1'),
+      ),
+    ).toEqual([0, 2]);
+    expect(backups()).toEqual([newest]);
   }, 60_000);
 
   test('deletes the old snapshots of the example CronJob, whose role cannot sign them', async () => {
