@@ -156,7 +156,7 @@ describe('a member selected with --from', () => {
       const before = stored();
       const repair = await spoil('n2', how);
       const ran = expectCode(await plugin('snapshot', 'save', ...to.split(' '), '--from', 'n2'), 1);
-      expect(ran.stderr).toMatch(/n2[^]*database is damaged[^]*page \d+/);
+      expect(ran.stderr).toMatch(/database is damaged\s+node  n2[^]*page \d+/);
       expect({
         stored: stored(),
         here: readdirSync(work, { recursive: true }).filter((name) => /^named.*db/.test(String(name))),
@@ -240,6 +240,8 @@ test('a member with a corrupt value is outvoted and reported, and without a majo
   expect(expectCode(await plugin('schedule', 'run', 'main'), 3).stderr).toContain('may hold corrupt values');
   expect(stored()).toContain(agreed.name);
   expect(expectCode(await plugin('schedule', 'status'), 3).stdout).toContain('the members disagree');
+  const restore = await plugin('restore', 'latest', '--store', 'disk', '--dry-run');
+  expect(expectCode(restore, 5).stderr).toContain('may hold corrupt values');
 
   for (const node of [first, second]) await alterValue(node, 'v');
   done(await plugin('snapshot', 'save', 'disk', '--from', first));

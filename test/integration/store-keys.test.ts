@@ -132,11 +132,15 @@ test("the agents learn when a key opens a backup, and not when it doesn't", asyn
     const { stdout } = await done('schedule', 'status', 'nightly', '-o', 'json');
     return (JSON.parse(stdout) as { schedules: ScheduleAssessment[] }).schedules[0];
   };
-  expect((await done('schedule', 'status')).stdout).toContain('schedule status nightly --identity FILE');
-  expect((await plugin('schedule', 'status', '--identity', 'first.txt')).code).not.toBe(0);
+  expect((await done('schedule', 'status', 'nightly')).stdout).toContain('schedule status nightly --identity FILE');
+  expect((await plugin('schedule', 'status', 'nightly', '--identity', 'first.txt')).code).not.toBe(0);
   expect(await status()).toMatchObject({ key: { openedAt: null } });
   let lastOpenedAt = '';
-  for (const command of ['schedule status', 'snapshot verify latest --store moved', 'drill latest --store moved']) {
+  for (const command of [
+    'schedule status nightly',
+    'snapshot verify latest --store moved',
+    'drill latest --store moved',
+  ]) {
     await done(...command.split(' '), '--identity', 'second.txt');
     const openedAt = (await status())?.key?.openedAt ?? '';
     expect(openedAt > lastOpenedAt).toBe(true);

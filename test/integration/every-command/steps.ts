@@ -132,7 +132,7 @@ const stores: readonly Step[] = [
   ['schedule run nightly', 0, /Saved/],
   [`snapshot delete disk {backup} ${yes}`, 5, /newest verified/],
   ['schedule list', 0, /nightly/],
-  ['schedule status', 0, /nightly/],
+  ['schedule status --identity key.txt', 0, /nightly/],
   [`store remove disk ${yes}`, 5, /a schedule saves to disk/],
   ['schedule remove nightly', 0, /Removed/],
   ['snapshot list disk', 0, /now\.db/],
