@@ -7,6 +7,7 @@ import { backupApi } from '../../core/api/routes/backups.ts';
 import type { AgentRequest } from '../../core/api/routes/endpoint.ts';
 import { forwardedToAll, forwardedTo } from '../../core/api/routes/forwarding.ts';
 import { inspectionApi } from '../../core/api/routes/inspection.ts';
+import { once } from '../../core/base/async/once.ts';
 import { Failure, asFailure } from '../../core/base/errors/failure.ts';
 import type { MembersReply } from '../../core/base/protocol/messages.ts';
 import { Deadline } from '../../core/base/time/deadline.ts';
@@ -49,6 +50,8 @@ const peerStateTimeoutMs = 1_000;
 /** How long to wait for them if the verdict depends on their answers. */
 const checksTimeoutMs = 8_000;
 const peerStateGraceMs = 300;
+/** An agent that hasn't answered its peer by then is also asked directly. */
+const latePeerMs = 500;
 /** How many backup runs to fetch per node: enough to cover every schedule. */
 const backupRunsPerNode = 50;
 /** Long enough to check a nearby store. For a slower store, the agents return the result of their previous check. */
@@ -186,10 +189,14 @@ async function queryPreferredAgent(connection: ClusterConnection, signal: AbortS
 async function askFirstAgent(session: AgentSession, connection: ClusterConnection, signal: AbortSignal) {
   const otherNodes = connection.nodes.filter(({ name }) => name !== session.node);
   const cancellation = new AbortController();
-  const peerRequests = otherNodes.map(({ name }) =>
-    fetchPeerAccessState(session, name, AbortSignal.any([signal, cancellation.signal])),
-  );
   const limitedSignal = AbortSignal.any([signal, cancellation.signal]);
+  const silentNodes = new Set(otherNodes.map(({ name }) => name));
+  const peerRequests = otherNodes.map(async ({ name }) => {
+    const state = await fetchPeerAccessState(session, name, limitedSignal);
+    if (!(state instanceof Failure)) silentNodes.delete(name);
+    return state;
+  });
+  const lateNodes = waitAtMost(latePeerMs, limitedSignal, Promise.all(peerRequests)).then(() => [...silentNodes]);
   const notChecked: SkippedCheck[] = [];
   const skip = (what: SkippedCheck['what'], failure: Failure, more: Pick<SkippedCheck, 'node' | 'timedOut'>) => {
     if (!isCheckFailure(failure) && failure.reason !== 'role-forbids') return;
@@ -203,6 +210,19 @@ async function askFirstAgent(session: AgentSession, connection: ClusterConnectio
   const askAll = async <Schema extends v.GenericSchema>(what: SkippedCheck['what'], request: AgentRequest<Schema>) => {
     try {
       const options = { timeoutMs: 2 * checksTimeoutMs, signal: limitedSignal };
+      // This machine may reach an agent that its peers can't, for example behind a closed port. Start as soon as an agent
+      // is late, so that a frozen one doesn't cost two timeouts in a row.
+      const directRequests = new Map(
+        nodesWithAgent(connection).map((node) => [
+          node.name,
+          once(() =>
+            queryNodeAgent(connection, node, limitedSignal, (ownSession, requestSignal) =>
+              ownSession.ask(request, { ...options, signal: requestSignal }),
+            ),
+          ),
+        ]),
+      );
+      void lateNodes.then((names) => names.map((name) => directRequests.get(name)?.()));
       const { answers, unreached } = await session.ask(forwardedToAll(request), options);
       const replies = new Map(
         answers.flatMap(({ node, reply }) => {
@@ -211,19 +231,11 @@ async function askFirstAgent(session: AgentSession, connection: ClusterConnectio
           return success ? [[node, output] as const] : [];
         }),
       );
-      // This machine may reach an agent that its peers can't, for example behind a closed port.
-      const askDirectly = async (node: ClusterNodeInfo) => {
-        const reply = await queryNodeAgent(connection, node, limitedSignal, (ownSession, requestSignal) =>
-          ownSession.ask(request, { ...options, signal: requestSignal }),
-        );
-        if (reply instanceof Failure) skip(what, reply, { node: node.name });
-        else replies.set(node.name, reply);
-      };
-      await Promise.all(
-        nodesWithAgent(connection)
-          .filter(({ name }) => unreached.some(({ node }) => node === name))
-          .map(askDirectly),
-      );
+      for (const { node } of unreached) {
+        const reply = await directRequests.get(node)?.();
+        if (reply instanceof Failure) skip(what, reply, { node });
+        else if (reply !== undefined) replies.set(node, reply);
+      }
       return replies;
     } catch (error) {
       const timedOut = limitedSignal.aborted;

@@ -63,7 +63,7 @@ describe('direct access to the nodes', () => {
   }, 20_000);
 
   test.each(['SIGKILL', 'SIGSTOP'] as const)(
-    'names an unresponsive agent (%s) within 6.5 s and shows the others',
+    'names an unresponsive agent (%s) within 3.5 s and shows the others',
     async (how) => {
       const { agent } = cluster.member('n1');
       agent.kill(how);
@@ -72,7 +72,7 @@ describe('direct access to the nodes', () => {
         expectCode(status, 3);
         const { problems } = JSON.parse(status.stdout) as { problems: { node: string | null }[] };
         expect(problems.map(({ node }) => node)).toEqual(['n1']);
-        expectInTime(status.tookMs, 6_500 + slackMs);
+        expectInTime(status.tookMs, 3_500 + slackMs);
         const show = await plugin(['access', 'show', cluster.accessFile, '-o', 'json']);
         expectCode(show, 3);
         expectInTime(show.tookMs, 5_000 + slackMs);
