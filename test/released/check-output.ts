@@ -11,7 +11,7 @@ import type { Trial } from './trial.ts';
 
 export async function otherCommands(trial: Trial): Promise<void> {
   const dry = [...consent, '--dry-run'];
-  await trial.json('store add', ['fresh', `node://${root}/fresh`]);
+  await trial.json('store add', ['fresh', `node://${root}/fresh`, '--no-encryption']);
   await trial.json('schedule set', ['fresh', '--cron', '0 0 29 2 *', '--store', 'fresh', '--keep-last', '2']);
   await each(
     [

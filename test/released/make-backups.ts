@@ -17,7 +17,7 @@ export async function notified(): Promise<void> {
   );
   await once(webhook, 'listening');
   try {
-    await plugin(['store', 'add', 'nowhere', `node://${root}/sockets.json/store`]);
+    await plugin(['store', 'add', 'nowhere', `node://${root}/sockets.json/store`, '--no-encryption']);
     const failing = ['schedule', 'set', 'failing'];
     const notify = ['--notify', 'http://127.83.0.9:12384/hooks/sample', '--notify', 'exec://sample-pager'];
     await plugin([
@@ -50,7 +50,7 @@ export async function notified(): Promise<void> {
 export async function unreachable(): Promise<void> {
   const away = join(root, 'away');
   mkdirSync(away);
-  await plugin(['store', 'add', 'away', `node://${away}/store`]);
+  await plugin(['store', 'add', 'away', `node://${away}/store`, '--no-encryption']);
   await plugin(['schedule', 'set', 'away', '--cron', '0 0 29 2 *', '--store', 'away', '--keep-last', '1']);
   await plugin(['schedule', 'run', 'away']);
   await until('the check of the chain', async () => {
@@ -101,7 +101,7 @@ export async function stores(recipient: string): Promise<void> {
   );
   write('password.txt', 'sample password\n');
   await plugin(['store', 'add', 'nas', `node://${root}/store`, '--encrypt-to', recipient]);
-  await plugin(['store', 'add', 'plain', `node://${root}/plain-store`, '--compress', 'gzip']);
+  await plugin(['store', 'add', 'plain', `node://${root}/plain-store`, '--compress', 'gzip', '--no-encryption']);
   const bucket = [
     '--endpoint',
     'http://127.83.0.9:9',
@@ -175,8 +175,8 @@ export async function stores(recipient: string): Promise<void> {
     // Without this flag, the agents would ask Google for a token in order to list the store.
     '--no-encryption',
   ]);
-  await plugin(['store', 'add', 'program', 'exec://sample-store']);
-  await plugin(['store', 'add', 'former', `node://${root}/former`]);
+  await plugin(['store', 'add', 'program', 'exec://sample-store', '--no-encryption']);
+  await plugin(['store', 'add', 'former', `node://${root}/former`, '--no-encryption']);
   await plugin(['store', 'remove', 'former', ...consent]);
 
   const rare = ['--cron', '0 0 29 2 *', '--time-zone', 'Europe/Berlin'];
@@ -236,10 +236,10 @@ export async function stores(recipient: string): Promise<void> {
   mkdirSync(volume);
   execFileSync('mount', ['-t', 'tmpfs', 'tmpfs', volume]);
   try {
-    await plugin(['snapshot', 'save', `node://${volume}`]);
+    await plugin(['snapshot', 'save', `node://${volume}`, '--no-encryption']);
   } finally {
     execFileSync('umount', [volume]);
   }
   // Record a failed backup too. It fails because a component of the path is a file.
-  await plugin(['snapshot', 'save', `node://${root}/sockets.json/place`], 1);
+  await plugin(['snapshot', 'save', `node://${root}/sockets.json/place`, '--no-encryption'], 1);
 }

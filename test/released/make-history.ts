@@ -18,7 +18,7 @@ export async function forked(): Promise<void> {
 }
 
 async function save(): Promise<void> {
-  await plugin(['snapshot', 'save', `node://${root}/forked-store`]);
+  await plugin(['snapshot', 'save', `node://${root}/forked-store`, '--no-encryption']);
   await secondPasses();
 }
 

@@ -1,6 +1,6 @@
 /** Makes the samples of chains: full snapshots with small and merged increments. */
 import { mkdirSync, readdirSync, renameSync, writeFileSync } from 'node:fs';
-import { join } from 'node:path';
+import { basename, join } from 'node:path';
 import type { Change, Moment } from './check-chains.ts';
 import { consent } from './cluster.ts';
 import { manifestsIn, replacedIn } from './manifests.ts';
@@ -30,7 +30,7 @@ export async function increments(recipient: string): Promise<void> {
   };
 
   for (const name of names) {
-    const seal = name === 'chain' ? ['--compress', 'none'] : ['--encrypt-to', recipient];
+    const seal = name === 'chain' ? ['--compress', 'none', '--no-encryption'] : ['--encrypt-to', recipient];
     await plugin(['store', 'add', name, `node://${root}/${name}-store`, ...seal]);
     const keep = ['--keep-last', '2', '--jitter', '1s'];
     await plugin(['schedule', 'set', name, '--cron', '0 0 29 2 *', '--store', name, ...keep]);
@@ -64,10 +64,11 @@ export async function increments(recipient: string): Promise<void> {
   }
   writeFileSync(join(root, 'moments.json'), `${JSON.stringify(moments, null, 1)}\n`);
   writeFileSync(join(root, 'changes.json'), `${JSON.stringify(changes, null, 1)}\n`);
-  // Collect the files in which `put` and `del` saved the old values. They are in the working directory.
+  // Collect the files in which `put` and `del` saved the old values.
   mkdirSync(join(root, 'old-values'));
-  for (const name of readdirSync(root)) {
-    if (name.endsWith('.value')) renameSync(join(root, name), join(root, 'old-values', name));
+  const kept = join(root, 'home/.kube/kubectl-etcd/kept');
+  for (const path of readdirSync(kept, { recursive: true, encoding: 'utf8' })) {
+    if (path.endsWith('.value')) renameSync(join(kept, path), join(root, 'old-values', basename(path)));
   }
 }
 
