@@ -39,7 +39,9 @@ export async function checkVariables(
   },
 ): Promise<void> {
   const { environment, terminal } = context;
-  const { access, kubeconfig, cluster, server, etcd, endpoints } = flags;
+  const { kubeconfig, cluster, server, etcd, endpoints } = flags;
+  // This flag defaults to a variable, and one variable doesn't override another.
+  const access = flags.access === environment['KUBECTL_ETCD_ACCESS'] ? undefined : flags.access;
   const isChosenByFlag = [access, kubeconfig, flags.context, cluster, server, etcd, endpoints, ...machines].some(
     Boolean,
   );

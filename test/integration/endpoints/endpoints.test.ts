@@ -227,7 +227,10 @@ test('a given member that is down degrades the status, and stops a defragmentati
     const read = `etcdctl get /colour --print-value-only ${flags}`;
     expect(await run(read)).toMatchObject({ code: 1, stdout: '', stderr: expect.stringContaining('--consistency s') });
     expect(await run(`${read} --consistency s`)).toMatchObject({ code: 0, stdout: 'blue\n' });
-    expect(await succeed(`etcdctl alarm list ${flags}`)).toContain('no quorum');
+    expect(await run(`etcdctl alarm list ${flags}`)).toMatchObject({
+      code: 3,
+      stderr: expect.stringContaining('no quorum'),
+    });
     await trio.launchEtcd('n2');
   } finally {
     await trio.launchEtcd('n3');
