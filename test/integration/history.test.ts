@@ -41,8 +41,8 @@ testAll(
       .sort();
     const manifestAt = (minute: number) =>
       parseManifest(readFileSync(join(store, `${names[minute] ?? ''}.json`), 'utf8'), 'test');
-    const search = async (line: string): Promise<unknown> =>
-      JSON.parse((await history(`${line} --store ${store} --identity right`)).stdout);
+    const search = async (line: string, code = 0): Promise<unknown> =>
+      JSON.parse((await history(`${line} --store ${store} --identity right`, code)).stdout);
 
     // The increments cover these minutes, so the log is not read.
     expect(await search('--deleted -n batch --since 10m')).toMatchObject({
@@ -51,7 +51,7 @@ testAll(
     });
     // Overwrite an increment. A search notices only if the index says that the increment matters.
     writeFileSync(join(store, names[7] ?? ''), readFileSync(join(store, names[7] ?? '')).fill(0));
-    expect(await search('pod/7 -n batch')).toMatchObject({
+    expect(await search('pod/7 -n batch', 3)).toMatchObject({
       versions: [
         { event: 'created', source: 'log on n1' },
         { event: 'deleted', source: 'increments' },
