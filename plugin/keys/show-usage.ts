@@ -2,7 +2,7 @@ import { open } from 'node:fs/promises';
 import { asFailure } from '../../core/base/errors/failure.ts';
 import type { KeyspaceUsage, UsageEntry, ObjectStorageUsage } from '../../core/data/keyspace/usage.ts';
 import { glyphs } from '../report/glyphs.ts';
-import { formatValue, parseOutputFormat } from '../report/output.ts';
+import { printResult, parseOutputFormat } from '../report/output.ts';
 import { renderTable, type Column } from '../report/table.ts';
 import type { Terminal } from '../report/terminal.ts';
 import { joinWithNewlines } from '../report/text.ts';
@@ -32,7 +32,8 @@ export async function printStorageUsage(
     await writePage(flags.html, renderUsageHtml(source, usage));
     terminal.note(`Wrote ${flags.html}: open it in a browser.`);
   }
-  terminal.printAdvice(format === 'table' ? renderUsage(usage, terminal) : formatValue(usage, format), format);
+  if (format === 'table') terminal.printAdvice(renderUsage(usage, terminal));
+  else printResult(terminal, usage, format);
 }
 
 /** Writes the page with mode 0600, like a snapshot, because it lists object names. */

@@ -22,7 +22,7 @@ import { componentDisplayName } from '../cluster/control-plane.ts';
 import type { ClusterConnection } from '../connect/agent/connection.ts';
 import { runOnNodeAdvice } from '../connect/container-nodes.ts';
 import type { CommandContext } from '../connect/context.ts';
-import { formatValue, type OutputFormat } from '../report/output.ts';
+import { printResult, type OutputFormat } from '../report/output.ts';
 import { fitAdvice } from '../report/running-command.ts';
 import type { Terminal } from '../report/terminal.ts';
 import { formatDuration, formatPercent, formatSize } from '../report/units.ts';
@@ -88,17 +88,16 @@ export function printReport(
   const warnings = [...doubts, ...remarks];
   if (format === 'json' || format === 'yaml') {
     for (const doubt of doubts) terminal.doubt(doubt);
-    terminal.print(
-      formatValue(
-        {
-          ...document,
-          operation: isRecorded ? plan.id : null,
-          warnings,
-          aftermath: plan.aftermath ?? [],
-          ...(defragmentedMembers.length === 0 ? {} : { defragmented: defragmentedMembers }),
-        },
-        format,
-      ),
+    printResult(
+      terminal,
+      {
+        ...document,
+        operation: isRecorded ? plan.id : null,
+        warnings,
+        aftermath: plan.aftermath ?? [],
+        ...(defragmentedMembers.length === 0 ? {} : { defragmented: defragmentedMembers }),
+      },
+      format,
     );
     return;
   }
@@ -137,7 +136,7 @@ export interface Rollback {
 
 export function printRollbackReport(rollback: Rollback, format: OutputFormat, terminal: Terminal): void {
   const { summary, notes } = rollback;
-  if (format === 'json' || format === 'yaml') return terminal.print(formatValue(rollbackDocument(rollback), format));
+  if (format === 'json' || format === 'yaml') return printResult(terminal, rollbackDocument(rollback), format);
   terminal.print(`${summary}\n`);
   for (const note of notes) terminal.note(note);
 }
@@ -173,7 +172,7 @@ export function printFailureDocument(failure: Failure, format: 'json' | 'yaml', 
   const document: FailureDocument =
     inner instanceof OperationFailure ? inner.document : { outcome: outcomes[failure.exit] ?? 'failed' };
   const ways = document.ways?.map((way) => ({ ...way, command: fitAdvice(way.command, terminal.runningCommand) }));
-  terminal.print(formatValue({ operation: null, ...document, ways, error: { reason, what, node, why } }, format));
+  printResult(terminal, { operation: null, ...document, ways, error: { reason, what, node, why } }, format);
 }
 
 /** The end of a command whose operation has failed, and was then rolled back. Nothing is left to resume. */

@@ -6,7 +6,7 @@ import { once } from '../../core/base/async/once.ts';
 import type { ClusterConnection } from '../connect/agent/connection.ts';
 import type { CommandInput, ClusterAccessFlags } from '../connect/context.ts';
 import { confirmDestructiveAction, type ConfirmationFlags, formatStakes, willAsk } from '../report/ask.ts';
-import { formatValue, parseOutputFormat } from '../report/output.ts';
+import { printResult, parseOutputFormat } from '../report/output.ts';
 import { Progress } from '../report/progress.ts';
 import type { Terminal } from '../report/terminal.ts';
 import { countRows } from '../report/text.ts';
@@ -173,7 +173,7 @@ function printDryRun(proposal: Proposal, { context: { terminal }, format }: RunC
   if (isStructuredOutput && proposal.is === 'operation' && proposal.warnings.length > 0) {
     terminal.note(warningLines(proposal.warnings));
   }
-  if (isStructuredOutput) terminal.print(formatValue(buildDryRunDocument(proposal), format));
+  if (isStructuredOutput) printResult(terminal, buildDryRunDocument(proposal), format);
   else terminal.printPlan(withStakes(proposalText(proposal, isWide), proposal));
   return exitCode.done;
 }

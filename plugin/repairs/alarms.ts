@@ -18,7 +18,7 @@ import { askAgent, askAnyAgent } from '../connect/agent/ask-agents.ts';
 import type { ClusterConnection } from '../connect/agent/connection.ts';
 import type { CommandContext, CommandInput } from '../connect/context.ts';
 import { type Draft, type Propose, defineRepair, type RunContext, type RepairSources } from '../operation/propose.ts';
-import { formatValue, parseOutputFormat, type OutputFormat } from '../report/output.ts';
+import { printResult, parseOutputFormat, type OutputFormat } from '../report/output.ts';
 import { Progress } from '../report/progress.ts';
 import { renderTable } from '../report/table.ts';
 import { formatSize } from '../report/units.ts';
@@ -125,7 +125,7 @@ function printAlarms(
 ): void {
   const { name } = connection.cluster;
   if (format === 'json' || format === 'yaml') {
-    terminal.print(formatValue({ cluster: name, alarms }, format));
+    printResult(terminal, { cluster: name, alarms }, format);
     return;
   }
   const columns = [

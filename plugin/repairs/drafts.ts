@@ -8,7 +8,7 @@ import { newOperationId } from '../operation/kinds.ts';
 import type { PlanOrigin } from '../operation/plan-parts.ts';
 import type { RepairSources, ActionDraft, RunContext } from '../operation/propose.ts';
 import { formatCount } from '../report/format-count.ts';
-import { formatValue } from '../report/output.ts';
+import { printResult } from '../report/output.ts';
 
 type WithCluster = Pick<ClusterConnection, 'cluster'>;
 
@@ -40,6 +40,7 @@ export function nothingToDo(lines: Message, fields: object = {}): ActionDraft {
 
 /** Prints the result of an action in the requested format. */
 export function printOutcome(lines: Message, document: object, { context, format }: RunContext): ExitCode {
-  context.terminal.printAdvice(format === 'json' || format === 'yaml' ? formatValue(document, format) : lines);
+  if (format === 'json' || format === 'yaml') printResult(context.terminal, document, format);
+  else context.terminal.printAdvice(lines);
   return exitCode.done;
 }

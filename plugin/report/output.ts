@@ -2,6 +2,7 @@
 import { Document, visit } from 'yaml';
 import { wrongUsageFailure } from '../../core/base/errors/failure.ts';
 import { escapeForYaml, stringifyLosslessJson } from '../../core/data/kubernetes/exact-json.ts';
+import type { Terminal } from './terminal.ts';
 import { escapeInvisible, hasInvisibleCharacters } from './text.ts';
 
 const outputFormats = ['wide', 'json', 'yaml', 'name'] as const;
@@ -45,6 +46,16 @@ export function formatValue(value: object, format: 'json' | 'yaml'): string {
     },
   });
   return escapeForYaml(escapeInvisible(document.toString({ lineWidth: 0, doubleQuotedAsJSON: true })));
+}
+
+/**
+ * Prints a command's result for `-o json` or `yaml`. It is written when the command ends, so that its `doubts` list
+ * everything that has affected the exit code.
+ */
+export function printResult(terminal: Terminal, result: object, format: 'json' | 'yaml'): void {
+  terminal.printAtEnd(() =>
+    formatValue({ ...result, ...(terminal.doubts.length > 0 && { doubts: terminal.doubts }) }, format),
+  );
 }
 
 /**

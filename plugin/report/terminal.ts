@@ -71,6 +71,7 @@ export class Terminal {
   runningCommand: RunningCommand | undefined;
   readonly #printedNotes = new Set<string>();
   readonly #doubts = new Set<string>();
+  readonly #pendingResults: (() => string)[] = [];
   readonly #getStdin: () => InputStream;
   readonly #openKeyboard: TerminalOptions['openKeyboard'];
   #keyboard: InputStream | undefined;
@@ -165,6 +166,12 @@ export class Terminal {
         ? stripControlCharacters(isText ? result : Buffer.from(result).toString('utf8'))
         : result;
     this.#withLiveRegionHidden(this.isTerminal, () => this.#stdout.write(output));
+  }
+
+  /** Writes a result in `flush`. */
+  printAtEnd(getResult: () => string): void {
+    this.#hasPrinted = true;
+    this.#pendingResults.push(getResult);
   }
 
   /** Writes a result that gives advice. On a terminal, each command gets a line of its own, except in JSON and YAML. */
@@ -296,6 +303,7 @@ export class Terminal {
    */
   async flush(): Promise<void> {
     this.showLive([]);
+    for (const getResult of this.#pendingResults.splice(0)) this.print(getResult());
     if (!this.#stdoutClosed.signal.aborted) await new Promise<void>((done) => this.#stdout.write('', () => done()));
     if (this.#writeFailure !== undefined) throw this.#writeFailure;
   }

@@ -38,7 +38,7 @@ import { chainReadFailure } from '../../../core/backups/unpack/unreadable-link.t
 import { chooseEncodingFor, recipientsIn } from '../destination.ts';
 import { loadSigningCredentials } from './upload-to-store.ts';
 import type { CommandInput, ClusterAccessFlags } from '../../connect/context.ts';
-import { formatNames, formatValue, parseOutputFormat } from '../../report/output.ts';
+import { formatNames, printResult, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { formatDuration, formatSize } from '../../report/units.ts';
 import { checkManifestBeside, readOwnManifest } from '../../snapshot-files/own-manifest.ts';
@@ -127,7 +127,7 @@ export async function runSnapshotCopy(
   progress.end();
   const { name, manifest, sizeBytes = 0 } = copiedSnapshot;
   if (format === 'json' || format === 'yaml') {
-    terminal.print(formatValue({ store: targetStore.url, onNode: node, name, manifest }, format));
+    printResult(terminal, { store: targetStore.url, onNode: node, name, manifest }, format);
   } else if (format === 'name') terminal.print(formatNames('snapshot', [name]));
   else {
     terminal.print(
@@ -136,7 +136,7 @@ export async function runSnapshotCopy(
   }
   if (source.manifest.signature !== undefined && manifest.signature === undefined) {
     terminal.note(
-      `warning: the encrypted copy is not signed, because only an administrator of the installation that signed ${source.name} can sign it again. Reading the copy needs --allow-unsigned`,
+      `The encrypted copy is not signed, because only an administrator of the installation that signed ${source.name} can sign it again. Reading the copy needs --allow-unsigned`,
     );
   }
   const expectedRecipients = encoding.encryptTo ?? target.definition?.encryptTo ?? [];
@@ -145,8 +145,8 @@ export async function runSnapshotCopy(
     expectedRecipients.length > 0 &&
     !hasSameRecipients(recipientsIn(manifest), expectedRecipients)
   ) {
-    terminal.note(
-      `warning: ${name} stays encrypted to ${recipientsIn(manifest).join(', ')}, not to ${expectedRecipients.join(', ')}. To change the key of a snapshot, use snapshot import with --identity`,
+    terminal.doubt(
+      `${name} stays encrypted to ${recipientsIn(manifest).join(', ')}, not to ${expectedRecipients.join(', ')}. To change the key of a snapshot, use snapshot import with --identity`,
     );
   }
   return exitCode.done;
@@ -176,9 +176,7 @@ async function resolveSource(
   if (location.kind === 'node') throw notInStoreFailure(snapshotRef);
   if (location.kind === 'file') {
     const [manifest, { size }] = await Promise.all([
-      checkManifestBeside(location.file, { signal, warn: (text) => terminal.note(`warning: ${text}`) }).then(
-        readOwnManifest,
-      ),
+      checkManifestBeside(location.file, { signal, warn: (text) => terminal.note(text) }).then(readOwnManifest),
       stat(location.file).catch((cause: unknown) => {
         throw missingFileFailure(location.file, cause);
       }),
@@ -359,8 +357,8 @@ async function checkBeforeCopy(
   if (increment !== undefined || (pagesChecked === true && signature !== undefined)) return;
   if ((stored?.encryptTo ?? []).length > 0) {
     if (pagesChecked !== true) {
-      context.terminal.note(
-        advise`warning: the pages of ${name} were never checked, and it is encrypted; to check them: $ kubectl etcd snapshot verify --identity KEY`,
+      context.terminal.doubt(
+        advise`the pages of ${name} were never checked, and it is encrypted; to check them: $ kubectl etcd snapshot verify --identity KEY`,
       );
     }
     return;

@@ -7,7 +7,7 @@ import { once } from '../../../core/base/async/once.ts';
 import type { SnapshotManifest } from '../../../core/data/snapshot/manifest.ts';
 import { parseBackupFileName } from '../../../core/data/snapshot/store-names.ts';
 import type { CommandInput, ClusterAccessFlags } from '../../connect/context.ts';
-import { formatNames, formatValue, parseOutputFormat } from '../../report/output.ts';
+import { formatNames, printResult, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { formatDuration, formatSize } from '../../report/units.ts';
 import type { DecryptionKeyFlags } from '../../snapshot-source/flags.ts';
@@ -87,11 +87,10 @@ export async function runSnapshotImport(
   });
   progress.end();
   if (format === 'json' || format === 'yaml') {
-    terminal.print(
-      formatValue(
-        { store: store.url, onNode: node, name: publishedSnapshot.name, ...publishedSnapshot.manifest },
-        format,
-      ),
+    printResult(
+      terminal,
+      { store: store.url, onNode: node, name: publishedSnapshot.name, ...publishedSnapshot.manifest },
+      format,
     );
   } else if (format === 'name') terminal.print(formatNames('snapshot', [publishedSnapshot.name]));
   else {

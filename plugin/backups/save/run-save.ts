@@ -20,7 +20,7 @@ import type { ClusterConnection, ClusterNodeInfo } from '../../connect/agent/con
 import { isPrivateMountError, privateMountAdvice } from '../../connect/container-nodes.ts';
 import type { CommandContext, CommandInput } from '../../connect/context.ts';
 import { glyphs } from '../../report/glyphs.ts';
-import { formatNames, formatValue, parseOutputFormat } from '../../report/output.ts';
+import { formatNames, printResult, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { formatDuration, formatSize, formatFileTimestamp } from '../../report/units.ts';
 import type { SalvageContext } from '../../salvage/open-salvage-files.ts';
@@ -124,7 +124,8 @@ async function saveToFile(
         });
   progress.end();
 
-  terminal.print(formatSavedFile(result, format, performance.now() - startedMs));
+  if (format === 'json' || format === 'yaml') printResult(terminal, { file: result.file, ...result.manifest }, format);
+  else terminal.print(formatSavedFile(result, format, performance.now() - startedMs));
   warnAboutSnapshotSource(terminal, result.manifest);
   if (flags.stopped !== true) warnIfSnapshotUnconfirmed(terminal, result.manifest);
   return exitCode.done;
@@ -159,10 +160,9 @@ async function prepareSnapshotPath(folder: string | undefined, clusterName: stri
 
 function formatSavedFile(
   { file, manifest }: Pick<SaveResult, 'file' | 'manifest'>,
-  format: SaveCommand['format'],
+  format: 'table' | 'name',
   tookMs: number,
 ): string {
-  if (format === 'json' || format === 'yaml') return formatValue({ file, ...manifest }, format);
   if (format === 'name') return formatNames('snapshot', [file]);
   const { sizeBytes, revision, sha256 } = manifest;
   return `Saved ${file}   ${formatSize(sizeBytes)}, revision ${revision}, sha256 ${sha256.slice(0, 6)}${glyphs.ellipsis}   ${formatDuration(tookMs)}\n`;

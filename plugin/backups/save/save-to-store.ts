@@ -6,8 +6,9 @@ import type { Reason } from '../../../core/base/errors/reasons.ts';
 import type { SnapshotManifest, NamedBackup } from '../../../core/data/snapshot/manifest.ts';
 import { parseStoreUrl, type StoreUrl } from '../../../core/backups/store/parse-store-url.ts';
 import { whyMemberOutsideCluster } from '../../cluster/choose-member.ts';
-import { formatNames, formatValue } from '../../report/output.ts';
+import { formatNames, printResult } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
+import type { Terminal } from '../../report/terminal.ts';
 import { formatDuration, formatSize } from '../../report/units.ts';
 import { PrivateTempDirectory } from '../../snapshot-files/private-folder.ts';
 import { openStoreDirectly } from '../../stores/store-connections.ts';
@@ -44,7 +45,7 @@ export async function saveToStore(command: StoreSaveCommand): Promise<ExitCode> 
   );
   progress.end();
 
-  context.terminal.print(formatResult(command, result, performance.now() - startedMs));
+  printSaved(context.terminal, command, { ...result, tookMs: performance.now() - startedMs });
   warnAboutSnapshotSource(context.terminal, result.manifest);
   warnIfSnapshotUnconfirmed(context.terminal, result.manifest);
   return exitCode.done;
@@ -171,14 +172,17 @@ function localPkiFailure(): Failure {
   });
 }
 
-function formatResult(
+function printSaved(
+  terminal: Terminal,
   { resolvedStore: { config, title }, format }: StoreSaveCommand,
-  { name, manifest, storedBytes }: SavedBackup,
-  tookMs: number,
-): string {
-  if (format === 'json' || format === 'yaml') return formatValue({ store: config.url, name, ...manifest }, format);
-  if (format === 'name') return formatNames('snapshot', [name]);
-  return `Saved ${name} to ${title}   ${formatSizes(manifest, storedBytes)}, revision ${manifest.revision}, ${verifiedText(manifest)}   ${formatDuration(tookMs)}\n`;
+  { name, manifest, storedBytes, tookMs }: SavedBackup & { readonly tookMs: number },
+): void {
+  if (format === 'json' || format === 'yaml')
+    return printResult(terminal, { store: config.url, name, ...manifest }, format);
+  if (format === 'name') return terminal.print(formatNames('snapshot', [name]));
+  terminal.print(
+    `Saved ${name} to ${title}   ${formatSizes(manifest, storedBytes)}, revision ${manifest.revision}, ${verifiedText(manifest)}   ${formatDuration(tookMs)}\n`,
+  );
 }
 
 function formatSizes({ sizeBytes }: SnapshotManifest, storedBytes: number): string {

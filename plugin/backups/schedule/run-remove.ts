@@ -3,7 +3,7 @@ import { exitCode, type ExitCode } from '../../../core/base/errors/failure.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
 import { askAnyAgent } from '../../connect/agent/ask-agents.ts';
 import type { CommandInput } from '../../connect/context.ts';
-import { formatValue, parseOutputFormat } from '../../report/output.ts';
+import { printResult, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { warnOfUnreachableNodes } from '../../report/unreachable-nodes.ts';
 
@@ -20,7 +20,7 @@ export async function runScheduleRemove({
   const request = scheduleApi.remove.request({ body: { name, by: defaultAccessFileOwner() } });
   const reply = await askAnyAgent(await open(), request, signal);
   progress.end();
-  if (format === 'json' || format === 'yaml') terminal.print(formatValue({ name, ...reply }, format));
+  if (format === 'json' || format === 'yaml') printResult(terminal, { name, ...reply }, format);
   else terminal.print(`Removed schedule ${name} on ${reply.told.join(', ')}; its snapshots stay\n`);
   warnOfUnreachableNodes(terminal, reply.unreached, 'is not updated yet; it catches up when it is back');
   return exitCode.done;

@@ -14,7 +14,7 @@ import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts'
 import { askEachAgent, askAnyAgent } from '../../connect/agent/ask-agents.ts';
 import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import type { CommandInput } from '../../connect/context.ts';
-import { formatNames, formatValue, parseOutputFormat } from '../../report/output.ts';
+import { formatNames, printResult, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { formatDuration, formatSize } from '../../report/units.ts';
 import { requestBackupWithProgress } from '../save/request-backup.ts';
@@ -74,9 +74,7 @@ export async function runScheduledBackupNow({
   progress.end();
   const { manifest, storedBytes } = result;
   if (format === 'json' || format === 'yaml') {
-    terminal.print(
-      formatValue({ schedule: name, store: schedule.store, name: result.name, ...manifest, deleted }, format),
-    );
+    printResult(terminal, { schedule: name, store: schedule.store, name: result.name, ...manifest, deleted }, format);
   } else if (format === 'name') terminal.print(formatNames('snapshot', [result.name]));
   else {
     terminal.print(

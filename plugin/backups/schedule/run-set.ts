@@ -19,7 +19,7 @@ import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts'
 import { askAnyAgent, askEachAgent } from '../../connect/agent/ask-agents.ts';
 import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import type { ClusterAccessFlags, CommandInput, CommandContext } from '../../connect/context.ts';
-import { formatValue, parseOutputFormat } from '../../report/output.ts';
+import { printResult, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { formatTime } from '../../report/units.ts';
 import { warnOfUnreachableNodes } from '../../report/unreachable-nodes.ts';
@@ -71,7 +71,7 @@ export async function runScheduleSet(
   const reply = await askAnyAgent(await open(), request, signal);
   progress.end();
   if (format === 'json' || format === 'yaml') {
-    terminal.print(formatValue({ ...reply, schedule: redactedSchedule(reply.schedule) }, format));
+    printResult(terminal, { ...reply, schedule: redactedSchedule(reply.schedule) }, format);
   } else {
     const nextRunMs = new CronSchedule(schedule).ticksAround(Date.now()).next;
     const nextRunText =
@@ -97,21 +97,11 @@ export async function runScheduleSet(
     );
   } else if (hasPki) {
     terminal.note(
-      "warning: the cluster could not be rebuilt on new machines, because these backups lack the control plane's PKI. To include it, encrypt them with --encrypt-to age1...",
+      "The cluster could not be rebuilt on new machines, because these backups lack the control plane's PKI. To include it, encrypt them with --encrypt-to age1...",
     );
   }
-  if (schedule.incrementMinutes !== undefined) {
-    const whyNoIncrements =
-      reply.schedule.incrementMinutes === undefined
-        ? advise`the agents are older than this plugin: $ kubectl etcd install`
-        : reply.noIncrements;
-    if (whyNoIncrements !== undefined) {
-      terminal.note(advise`warning: there will be no increments, only full backups: ${whyNoIncrements}`);
-    } else if (reply.schedule.incrementSeconds !== schedule.incrementSeconds) {
-      terminal.note(
-        advise`warning: increments will be a minute apart, because the agents are older than this plugin. To update them: $ kubectl etcd install`,
-      );
-    }
+  if (schedule.incrementMinutes !== undefined && reply.noIncrements !== undefined) {
+    terminal.doubt(advise`there will be no increments, only full backups: ${reply.noIncrements}`);
   }
   for (const warning of frequentCronWarning(schedule, flags)) terminal.note(warning);
   warnOfUnreachableNodes(terminal, reply.unreached, 'is not updated yet; it catches up when it is back');
@@ -225,8 +215,8 @@ export async function testNotifications(
 ): Promise<ExitCode> {
   const { schedules } = await askAnyAgent(connection, scheduleApi.list.request(), signal);
   if ((schedules.find(({ name }) => name === scheduleName)?.notify ?? []).length === 0) {
-    terminal.note(
-      advise`warning: no test message was sent, because the schedule notifies nobody. To add a webhook: $ kubectl etcd schedule set ${scheduleName} --notify FILE --test-notify`,
+    terminal.doubt(
+      advise`no test message was sent, because the schedule notifies nobody. To add a webhook: $ kubectl etcd schedule set ${scheduleName} --notify FILE --test-notify`,
     );
     return exitCode.degraded;
   }
@@ -251,7 +241,7 @@ export async function testNotifications(
     }
   }
   if (failureMessages.length === 0) return exitCode.done;
-  for (const failure of failureMessages) terminal.note(advise`warning: ${failure}`);
+  for (const failure of failureMessages) terminal.doubt(failure);
   terminal.note(advise`Once that is fixed, test again: $ kubectl etcd schedule set ${scheduleName} --test-notify`);
   return exitCode.degraded;
 }

@@ -43,7 +43,7 @@ import { askAnyAgent } from '../../connect/agent/ask-agents.ts';
 import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import type { CommandInput, CommandContext, UnconnectedInput } from '../../connect/context.ts';
 import { askSecret } from '../../report/ask-secret.ts';
-import { formatValue, parseOutputFormat } from '../../report/output.ts';
+import { printResult, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { warnOfUnreachableNodes } from '../../report/unreachable-nodes.ts';
 import { loadKnownStores } from '../../stores/known-stores.ts';
@@ -106,7 +106,7 @@ export async function runStoreAdd(options: StoreAddInput): Promise<ExitCode> {
     if (isKeyReplaced) terminal.doubt(message);
     else terminal.note(message);
   }
-  if (format === 'json' || format === 'yaml') terminal.print(formatValue(reply, format));
+  if (format === 'json' || format === 'yaml') printResult(terminal, reply, format);
   else terminal.print(`Store ${name} is defined: ${url}, on ${reply.told.join(', ')}\n`);
   for (const note of [...accessNotes, ...credentialNotes(existingStore, store), ...notes]) terminal.note(note);
   if (updatedStores?.isInAccessFile !== true && runsOutsideCluster(connection)) {

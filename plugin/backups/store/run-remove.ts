@@ -8,7 +8,7 @@ import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts'
 import { askAnyAgent } from '../../connect/agent/ask-agents.ts';
 import type { CommandInput } from '../../connect/context.ts';
 import { confirmDestructiveAction, type ConfirmationFlags } from '../../report/ask.ts';
-import { formatValue, parseOutputFormat } from '../../report/output.ts';
+import { printResult, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { warnOfUnreachableNodes } from '../../report/unreachable-nodes.ts';
 import { loadKnownStores } from '../../stores/known-stores.ts';
@@ -36,7 +36,7 @@ export async function runStoreRemove(
   const reply = await askAnyAgent(connection, request, signal);
   // Reload the store list for its side effect: it drops the removed store's credentials from the access file.
   await loadKnownStores({ flags, context, open }).catch(() => undefined);
-  if (format === 'json' || format === 'yaml') terminal.print(formatValue({ name, ...reply }, format));
+  if (format === 'json' || format === 'yaml') printResult(terminal, { name, ...reply }, format);
   else terminal.print(`Removed store ${name} on ${reply.told.join(', ')}\n`);
   warnOfUnreachableNodes(terminal, reply.unreached, 'is not updated yet; it catches up when it is back');
   return exitCode.done;

@@ -3,7 +3,7 @@ import { accessApi } from '../../../core/api/routes/access.ts';
 import { exitCode, type ExitCode } from '../../../core/base/errors/failure.ts';
 import { askAnyAgent } from '../../connect/agent/ask-agents.ts';
 import type { CommandInput } from '../../connect/context.ts';
-import { formatValue, parseOutputFormat } from '../../report/output.ts';
+import { printResult, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { renderTable } from '../../report/table.ts';
 import { joinWithNewlines } from '../../report/text.ts';
@@ -29,7 +29,7 @@ export async function runAccessList(options: CommandInput<{ readonly output?: st
   const { register: registry } = await askAnyAgent(await open(), accessApi.state.request(), signal);
   progress.end();
   const rows = listIssuedAccessFiles(registry, Date.now());
-  if (format === 'json' || format === 'yaml') terminal.print(formatValue({ certificates: rows }, format));
+  if (format === 'json' || format === 'yaml') printResult(terminal, { certificates: rows }, format);
   else if (format === 'name') terminal.print(rows.map(({ name }) => `${name}\n`).join(''));
   else if (rows.length === 0) terminal.print('No access files issued\n');
   else {

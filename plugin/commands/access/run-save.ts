@@ -24,7 +24,7 @@ import type { CommandInput } from '../../connect/context.ts';
 import { issueAccessFile, assertFileAbsent, termsOf, writeAccessFile } from '../../deliver/enroll/issue-access.ts';
 import { parseLifeFlag } from '../../deliver/enroll/life-flag.ts';
 import { formatCount } from '../../report/format-count.ts';
-import { formatValue, parseOutputFormat } from '../../report/output.ts';
+import { printResult, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { warnOfUnreachableNodes } from '../../report/unreachable-nodes.ts';
 import type { SaveFlags } from './flags.ts';
@@ -56,7 +56,7 @@ export async function runAccessSave(options: SaveInput): Promise<ExitCode> {
   progress.end();
 
   if (format === 'json' || format === 'yaml') {
-    terminal.print(formatValue({ file: path, ...publicAccessFields(access) }, format));
+    printResult(terminal, { file: path, ...publicAccessFields(access) }, format);
   } else terminal.print(`${file === undefined ? path : relative('', file) || file}: ${accessSummary(access)}\n`);
   terminal.note(formatUsageNote(access, path));
   if (Date.parse(access.expiresAt) < Date.now() + (lifeSeconds - expiryToleranceSeconds) * 1000) {

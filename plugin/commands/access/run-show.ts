@@ -6,7 +6,7 @@ import type { LoadedAccessFile } from '../../connect/agent/access-directory.ts';
 import { connectByAccessFile } from '../../connect/agent/access-file.ts';
 import type { ClusterNodeInfo } from '../../connect/agent/connection.ts';
 import type { CommandContext } from '../../connect/context.ts';
-import { formatValue, parseOutputFormat } from '../../report/output.ts';
+import { printResult, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { renderTable } from '../../report/table.ts';
 import { joinWithNewlines } from '../../report/text.ts';
@@ -34,7 +34,7 @@ export async function runAccessShow(options: {
       answers: isAgentReport(report),
       problem: report instanceof Failure ? report.message : null,
     }));
-    terminal.print(formatValue({ file: path, ...publicAccessFields(access), agents }, format));
+    printResult(terminal, { file: path, ...publicAccessFields(access), agents }, format);
   } else {
     const columns = [
       { header: 'NODE', cell: ({ node }: Row) => node.name },

@@ -5,7 +5,7 @@ import { extractBundle } from '../../backups/extract-bundle.ts';
 import { streamRecoveryBundle } from '../../backups/find-bundle.ts';
 import type { CommandFlags, outputFlag } from '../../command-line/flags.ts';
 import type { CommandInput } from '../../connect/context.ts';
-import { formatNames, formatValue, parseOutputFormat } from '../../report/output.ts';
+import { formatNames, printResult, parseOutputFormat } from '../../report/output.ts';
 import { renderTable, type Column } from '../../report/table.ts';
 import { joinWithNewlines } from '../../report/text.ts';
 import { formatSize } from '../../report/units.ts';
@@ -35,7 +35,7 @@ export async function runBundleShow(input: BundleInput): Promise<ExitCode> {
   for await (const { path, mode, bytes } of readBundleFiles(input)) {
     files.push({ path, sizeBytes: bytes.length, mode: mode.toString(8).padStart(4, '0') });
   }
-  if (format === 'json' || format === 'yaml') terminal.print(formatValue({ files }, format));
+  if (format === 'json' || format === 'yaml') printResult(terminal, { files }, format);
   else if (format === 'name') {
     terminal.print(
       formatNames(
@@ -61,7 +61,7 @@ export async function runBundleExtract(input: BundleInput & { readonly directory
   const { terminal } = context;
   const format = parseOutputFormat(flags.output, ['json', 'yaml', 'name']);
   const writtenPaths = await extractBundle(readBundleFiles(input), directory);
-  if (format === 'json' || format === 'yaml') terminal.print(formatValue({ files: writtenPaths }, format));
+  if (format === 'json' || format === 'yaml') printResult(terminal, { files: writtenPaths }, format);
   else if (format === 'name') terminal.print(formatNames('file', [...writtenPaths]));
   else {
     terminal.print(`Extracted ${writtenPaths.length} files into ${directory}\n`);

@@ -6,7 +6,7 @@ import { settingNames, type SettingName } from '../../../core/base/protocol/sett
 import { askEachAgent } from '../../connect/agent/ask-agents.ts';
 import type { CommandInput } from '../../connect/context.ts';
 import { resolveSettingName, formatSettingValue, valueInEffect } from '../../repairs/config/settings.ts';
-import { formatValue, parseOutputFormat } from '../../report/output.ts';
+import { printResult, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { renderTable } from '../../report/table.ts';
 import { joinWithNewlines } from '../../report/text.ts';
@@ -40,9 +40,8 @@ export async function runGet({
   const failures = results.filter((result) => result instanceof Failure);
   if (members.length === 0 && failures[0] !== undefined) throw failures[0];
   for (const { message } of failures) terminal.doubt(message);
-  terminal.print(
-    format === 'table' ? renderSettings(names, members) : formatValue(buildDocument(names, members, failures), format),
-  );
+  if (format === 'table') terminal.print(renderSettings(names, members));
+  else printResult(terminal, buildDocument(names, members, failures), format);
   return exitCode.done;
 }
 

@@ -5,7 +5,7 @@ import { once } from '../../../core/base/async/once.ts';
 import type { CommandInput, ClusterAccessFlags } from '../../connect/context.ts';
 import { readBackup, findRebuildGaps } from '../../repairs/rebuild/read-backup.ts';
 import type { SavedFileFlags } from '../../repairs/rebuild/without-bundle.ts';
-import { formatValue, parseOutputFormat } from '../../report/output.ts';
+import { printResult, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import type { SnapshotSourceFlags } from '../../snapshot-source/local-snapshot.ts';
 
@@ -29,19 +29,18 @@ export async function runRebuildCheck(
   const programs = readBundleIndex(files).units.map(({ program }) => program);
   const hasKms = usesKms(files);
   if (format === 'json' || format === 'yaml') {
-    terminal.print(
-      formatValue(
-        {
-          snapshot: snapshotName,
-          complete: missingItems.length === 0,
-          missing: missingItems,
-          files: files.size,
-          kubernetesVersion,
-          controlPlaneEndpoint,
-          controlPlane: controlPlaneNodes,
-        },
-        format,
-      ),
+    printResult(
+      terminal,
+      {
+        snapshot: snapshotName,
+        complete: missingItems.length === 0,
+        missing: missingItems,
+        files: files.size,
+        kubernetesVersion,
+        controlPlaneEndpoint,
+        controlPlane: controlPlaneNodes,
+      },
+      format,
     );
   } else if (missingItems.length === 0) {
     terminal.print(

@@ -3,7 +3,7 @@ import { exitCode, type ExitCode } from '../../../core/base/errors/failure.ts';
 import { once } from '../../../core/base/async/once.ts';
 import { drillSnapshot } from '../../backups/drill.ts';
 import type { CommandContext, CommandInput } from '../../connect/context.ts';
-import { formatValue, parseOutputFormat } from '../../report/output.ts';
+import { printResult, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { renderTable } from '../../report/table.ts';
 import { joinWithNewlines } from '../../report/text.ts';
@@ -23,7 +23,7 @@ export async function runDrill(
   for (const resource of report.listed?.unchecked ?? []) {
     terminal.doubt(`${resource} was not checked: it needs its conversion webhook`);
   }
-  if (format === 'json' || format === 'yaml') terminal.print(formatValue(report, format));
+  if (format === 'json' || format === 'yaml') printResult(terminal, report, format);
   else terminal.print(renderReport(report, report.node, context));
   return exitCode.done;
 }

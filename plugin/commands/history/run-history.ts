@@ -6,7 +6,7 @@ import { encodeKeyAsByteString } from '../../keys/reader.ts';
 import { missingForDeletions, missingForVersions } from '../../objects/history/missing-history.ts';
 import { mayHoldUserData } from '../../objects/put-back-selection.ts';
 import { formatCount } from '../../report/format-count.ts';
-import { formatValue, parseOutputFormat } from '../../report/output.ts';
+import { printResult, parseOutputFormat } from '../../report/output.ts';
 import { renderTable, type Column } from '../../report/table.ts';
 import { joinWithNewlines } from '../../report/text.ts';
 import { parseObjectArguments } from '../../snapshot-source/read-flags.ts';
@@ -75,7 +75,7 @@ async function showVersions({ resource, name }: { resource: string; name: string
   const readValue = (version: KeyVersion) => decryptedValue(version, search.session, context.signal);
   const versions = await describeVersions(search.timeline, key, sinceMs, readValue);
   const { widthColumns } = context.terminal;
-  printResult(
+  printHistory(
     { versions },
     formatVersionTable(versions, { showsStatus: flags.status === true, widthColumns }),
     search,
@@ -102,10 +102,10 @@ async function showDeletions(options: Options): Promise<void> {
           showsAll: options.format === 'wide',
           widthColumns: context.terminal.widthColumns,
         });
-  printResult({ deleted: deletions }, lines, search, options);
+  printHistory({ deleted: deletions }, lines, search, options);
 }
 
-function printResult(
+function printHistory(
   result: object,
   lines: readonly string[],
   { timeline, skipped }: HistorySearch,
@@ -114,9 +114,9 @@ function printResult(
   const { format, context } = options;
   const { terminal } = context;
   const document = { ...result, sources: searchedSources(timeline), skipped };
-  const isTable = format === 'table' || format === 'wide';
-  terminal.print(isTable ? joinWithNewlines(lines) : formatValue(document, format));
-  if (isTable) terminal.note(['Searched:', ...formatSearchedSources(timeline)].join('\n  '));
+  if (format !== 'table' && format !== 'wide') return printResult(terminal, document, format);
+  terminal.print(joinWithNewlines(lines));
+  terminal.note(['Searched:', ...formatSearchedSources(timeline)].join('\n  '));
 }
 
 interface DeletionTableOptions {

@@ -20,7 +20,7 @@ import {
   type EtcdctlFormat,
 } from '../../report/etcdctl-format.ts';
 import { formatCount } from '../../report/format-count.ts';
-import { formatNames, formatValue, parseOutputFormat } from '../../report/output.ts';
+import { formatNames, printResult, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { renderTable, type Column } from '../../report/table.ts';
 import { joinWithNewlines } from '../../report/text.ts';
@@ -76,7 +76,7 @@ export async function runMemberList(
   if (etcdctlFormat !== undefined) {
     terminal.print(formatEtcdctlList(reply, etcdctlFormat));
   } else if (format === 'json' || format === 'yaml') {
-    terminal.print(formatValue({ etcdClusterId: clusterId, members: rows }, format));
+    printResult(terminal, { etcdClusterId: clusterId, members: rows }, format);
   } else if (format === 'name') {
     terminal.print(
       formatNames(

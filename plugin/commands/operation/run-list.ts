@@ -10,7 +10,7 @@ import {
   describeOperationState,
   type MergedOperation,
 } from '../../operation/resume/find-operation.ts';
-import { formatNames, formatValue, parseOutputFormat } from '../../report/output.ts';
+import { formatNames, printResult, parseOutputFormat } from '../../report/output.ts';
 import { renderTable } from '../../report/table.ts';
 import { joinWithNewlines } from '../../report/text.ts';
 import { formatAge } from '../../report/units.ts';
@@ -21,11 +21,10 @@ export async function runList({ context, open, flags }: CommandInput): Promise<E
   const format = parseOutputFormat(flags.output, ['json', 'yaml', 'name']);
   const { operations, fences, connection } = await fetchOperationsAndFences(context, open);
   if (format === 'json' || format === 'yaml') {
-    terminal.print(
-      formatValue(
-        { operations: operations.map(operationToJsonOutput), fences: fences.map(({ fence }) => fence) },
-        format,
-      ),
+    printResult(
+      terminal,
+      { operations: operations.map(operationToJsonOutput), fences: fences.map(({ fence }) => fence) },
+      format,
     );
   } else if (format === 'name') {
     terminal.print(

@@ -11,7 +11,7 @@ import {
   type MergedOperation,
   type OperationCommandInput,
 } from '../../operation/resume/find-operation.ts';
-import { formatValue, parseOutputFormat } from '../../report/output.ts';
+import { printResult, parseOutputFormat } from '../../report/output.ts';
 import { renderTable } from '../../report/table.ts';
 import { joinMessageLines } from '../../report/text.ts';
 import { formatDuration } from '../../report/units.ts';
@@ -25,16 +25,10 @@ export async function runShow(options: OperationCommandInput): Promise<ExitCode>
   const fences = (await listFences(connection, signal)).filter(({ fence }) => fence.operation === operation.plan.id);
   if (format === 'json' || format === 'yaml') {
     const journals = Object.fromEntries(operation.journals);
-    terminal.print(
-      formatValue(
-        {
-          ...operationToJsonOutput(operation),
-          plan: operation.plan,
-          journals,
-          fences: fences.map(({ fence }) => fence),
-        },
-        format,
-      ),
+    printResult(
+      terminal,
+      { ...operationToJsonOutput(operation), plan: operation.plan, journals, fences: fences.map(({ fence }) => fence) },
+      format,
     );
     return exitCode.done;
   }

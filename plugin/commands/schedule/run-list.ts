@@ -6,7 +6,7 @@ import { formatDurationFlag } from '../../../core/base/time/time-flag.ts';
 import { formatRetentionRules } from '../../backups/rule-flags.ts';
 import { askAnyAgent } from '../../connect/agent/ask-agents.ts';
 import type { CommandInput } from '../../connect/context.ts';
-import { formatNames, formatValue, parseOutputFormat } from '../../report/output.ts';
+import { formatNames, printResult, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { renderTable } from '../../report/table.ts';
 import { joinWithNewlines } from '../../report/text.ts';
@@ -19,7 +19,7 @@ export async function runScheduleList({ flags, context, open }: CommandInput): P
   const { schedules } = await askAnyAgent(await open(), scheduleApi.list.request(), signal);
   progress.end();
   if (format === 'json' || format === 'yaml') {
-    terminal.print(formatValue({ schedules: schedules.map(redactedSchedule) }, format));
+    printResult(terminal, { schedules: schedules.map(redactedSchedule) }, format);
   } else if (format === 'name') {
     terminal.print(
       formatNames(

@@ -15,7 +15,7 @@ import { fetchBackupStates } from '../../cluster/backup-states.ts';
 import type { ClusterAccessFlags, CommandInput } from '../../connect/context.ts';
 import { reportedProblem, evidenceOf } from '../../diagnosis/restorable-text.ts';
 import { formatCount } from '../../report/format-count.ts';
-import { formatValue, parseOutputFormat } from '../../report/output.ts';
+import { printResult, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { renderTable, type Cell } from '../../report/table.ts';
 import type { Terminal } from '../../report/terminal.ts';
@@ -75,10 +75,10 @@ export async function runScheduleStatus({
       schedules,
       notReached: unreachableNodes,
     };
-    terminal.print(formatValue(document, format));
+    printResult(terminal, document, format);
   } else terminal.printAdvice(formatScheduleStatus(assessment, nowMs, terminal));
-  for (const [node, { message }] of failuresByNode) terminal.note(`warning: ${node} was not asked: ${message}`);
-  return verdict === 'at-risk' || failuresByNode.size > 0 ? exitCode.degraded : exitCode.done;
+  for (const [node, { message }] of failuresByNode) terminal.doubt(`${node} was not asked: ${message}`);
+  return verdict === 'at-risk' ? exitCode.degraded : exitCode.done;
 }
 
 /** Renders a headline, one row per schedule, then any problems and their fixes. */

@@ -9,7 +9,7 @@ import {
 import type { CommandInput, ClusterAccessFlags } from '../../connect/context.ts';
 import { confirmDestructiveAction } from '../../report/ask.ts';
 import { formatCount } from '../../report/format-count.ts';
-import { formatValue, parseOutputFormat } from '../../report/output.ts';
+import { printResult, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { formatSize } from '../../report/units.ts';
 import type { DeleteFlags } from '../../snapshot-source/flags.ts';
@@ -50,9 +50,7 @@ export async function runSnapshotDelete(
   const rows = buildSnapshotListRows(catalog, { cluster, trust: signatureChecker }, entriesToDelete);
   progress.end();
   const renderOptions = { format: 'table', nowMs: Date.now(), paint: terminal.notePaint } as const;
-  terminal.note(
-    `To be deleted from ${resolvedStore.title}:\n${renderSnapshotList(rows, resolvedStore.title, renderOptions)}`,
-  );
+  terminal.note(`To be deleted from ${resolvedStore.title}:\n${renderSnapshotList(rows, renderOptions)}`);
   const orphanCount = countOrphanedIncrementals(catalog, entriesToDelete);
   if (orphanCount > 0) {
     terminal.note(
@@ -63,7 +61,7 @@ export async function runSnapshotDelete(
   await confirmDestructiveAction(flags, { terminal, cluster: (await storeContext.open()).cluster.name, loses, signal });
   const deletedNames = await deleteCatalogEntries(entriesToDelete, signal);
   if (format === 'json' || format === 'yaml') {
-    terminal.print(formatValue({ store: resolvedStore.config.url, deleted: deletedNames }, format));
+    printResult(terminal, { store: resolvedStore.config.url, deleted: deletedNames }, format);
   } else {
     terminal.print(
       `Deleted ${formatCount(deletedNames.length, 'snapshot')} from ${resolvedStore.title}${formatTotalSize(entriesToDelete)}.\n`,

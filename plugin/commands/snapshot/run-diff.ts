@@ -12,7 +12,7 @@ import { openSession } from '../../connect/agent/connection.ts';
 import type { CommandContext, CommandInput } from '../../connect/context.ts';
 import { warnIfReadMayBeStale } from '../../keys/live-keys.ts';
 import { glyphs } from '../../report/glyphs.ts';
-import { formatValue, parseOutputFormat } from '../../report/output.ts';
+import { printResult, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { renderTable, type Column } from '../../report/table.ts';
 import { resolveLocalSnapshot } from '../../snapshot-source/local-snapshot.ts';
@@ -34,7 +34,7 @@ export async function runDiff(
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
   const comparison = await compareWithCluster(options);
   if (comparison.live === null) throw failureFromRecord(comparison.unreadable, undefined);
-  if (format === 'json' || format === 'yaml') terminal.print(formatValue(comparison, format));
+  if (format === 'json' || format === 'yaml') printResult(terminal, comparison, format);
   else terminal.print(diffLines(comparison, terminal).join('\n') + '\n');
   warnIfReadMayBeStale(comparison.live, terminal);
   return exitCode.done;

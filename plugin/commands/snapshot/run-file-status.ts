@@ -11,7 +11,7 @@ import {
   type EtcdctlFormat,
 } from '../../report/etcdctl-format.ts';
 import { formatCount } from '../../report/format-count.ts';
-import { formatValue, parseOutputFormat } from '../../report/output.ts';
+import { printResult, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { formatPercent, formatSize } from '../../report/units.ts';
 import { readOwnManifest } from '../../snapshot-files/own-manifest.ts';
@@ -45,7 +45,7 @@ export async function runFileStatus(
   if (etcdutlFormat !== undefined) {
     terminal.print(formatLikeEtcdutl(status, etcdutlFormat));
   } else if (format === 'json' || format === 'yaml') {
-    terminal.print(formatValue({ ...buildDocument(source.name, status, manifest), takenAt }, format));
+    printResult(terminal, { ...buildDocument(source.name, status, manifest), takenAt }, format);
   } else {
     terminal.print(
       statusRows(status, manifest, takenAt)

@@ -8,7 +8,7 @@ import { parseStoreUrl } from '../../../core/backups/store/parse-store-url.ts';
 import { storeNamePattern } from '../../../core/backups/store/store-name.ts';
 import { backupName, describeBackup } from '../../../core/backups/survey/describe.ts';
 import type { CommandInput, ClusterAccessFlags } from '../../connect/context.ts';
-import { parseOutputFormat } from '../../report/output.ts';
+import { parseOutputFormat, printResult } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { surveyOnNode } from '../../snapshot-source/choose/from-node.ts';
 import { listForeignBackups } from '../../snapshot-source/choose/list-foreign.ts';
@@ -37,6 +37,10 @@ export async function runSnapshotList(
   const storeContext = { flags, context, open: once(options.open) };
   using progress = new Progress(terminal, 'connecting to the store');
   const renderOptions = { format, nowMs: Date.now(), widthColumns: terminal.widthColumns, paint: terminal.paint };
+  const print = (store: string, snapshots: readonly ListedSnapshot[]) =>
+    format === 'json' || format === 'yaml'
+      ? printResult(terminal, { store, snapshots }, format)
+      : terminal.print(renderSnapshotList(snapshots, renderOptions));
   const nodeLocation = parseNodeLocation(options.store ?? '');
   if (nodeLocation !== undefined) {
     const { backups, notListed: omittedCount = 0 } = await surveyOnNode(nodeLocation, {
@@ -50,11 +54,9 @@ export async function runSnapshotList(
     const toNodeUrl = (path: string) => formatNodeFileUrl(nodeLocation.node, path);
     const backupsWithUrls = backups.map((backup) => ({ ...backup, path: toNodeUrl(backup.path) }));
     if (backups.length === 0) {
-      terminal.note(`${toNodeUrl(nodeLocation.path)} is not a folder of backups, or its agent is too old to tell.`);
+      terminal.note(`${toNodeUrl(nodeLocation.path)} is not a folder of backups.`);
     }
-    terminal.print(
-      renderSnapshotList(withForeignBackupRows([], backupsWithUrls), toNodeUrl(nodeLocation.path), renderOptions),
-    );
+    print(toNodeUrl(nodeLocation.path), withForeignBackupRows([], backupsWithUrls));
     if (omittedCount > 0) terminal.note(`and ${omittedCount} older ones`);
     return exitCode.done;
   }
@@ -85,7 +87,7 @@ export async function runSnapshotList(
   progress.end();
   if (snapshots.length === 0 && (format === 'table' || format === 'wide')) {
     terminal.note(`${resolvedStore.title} has no snapshots${cluster === undefined ? '' : ` of ${cluster.name}`}.`);
-  } else terminal.print(renderSnapshotList(snapshots, resolvedStore.config.url, renderOptions));
+  } else print(resolvedStore.config.url, snapshots);
   // Explain below the table why snapshots are broken, because the reasons don't fit in a column. One missing file can
   // break hundreds of increments, so print each reason once.
   if (format === 'table') {

@@ -12,7 +12,7 @@ import {
 import type { CommandContext, CommandInput, ClusterAccessFlags } from '../../connect/context.ts';
 import { confirmDestructiveAction } from '../../report/ask.ts';
 import { formatCount } from '../../report/format-count.ts';
-import { formatValue, parseOutputFormat } from '../../report/output.ts';
+import { printResult, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { renderTable } from '../../report/table.ts';
 import { joinWithNewlines } from '../../report/text.ts';
@@ -49,11 +49,8 @@ export async function runSnapshotPrune(
   const entriesToDelete = decisions.filter(({ stays }) => !stays).map(({ entry }) => entry);
   const isStructured = format === 'json' || format === 'yaml';
   if (flags.dryRun === true || entriesToDelete.length === 0) {
-    terminal.print(
-      isStructured
-        ? formatValue(buildJsonOutput(resolvedStore.config.url, decisions, []), format)
-        : renderDecisions(decisions, context),
-    );
+    if (isStructured) printResult(terminal, buildJsonOutput(resolvedStore.config.url, decisions, []), format);
+    else terminal.print(renderDecisions(decisions, context));
     if (holdsOnlyForeignFiles(catalog, decisions)) {
       const store = options.store ?? resolvedStore.title;
       terminal.doubt(
@@ -69,7 +66,7 @@ export async function runSnapshotPrune(
   // snapshots are already gone.
   const deletedNames = await deleteCatalogEntries(entriesToDelete.toReversed(), signal);
   if (isStructured) {
-    terminal.print(formatValue(buildJsonOutput(resolvedStore.config.url, decisions, deletedNames), format));
+    printResult(terminal, buildJsonOutput(resolvedStore.config.url, decisions, deletedNames), format);
   } else {
     terminal.print(
       `Deleted ${formatCount(deletedNames.length, 'snapshot')} from ${resolvedStore.title}${formatTotalSize(entriesToDelete)}.\n`,

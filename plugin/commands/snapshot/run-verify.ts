@@ -7,7 +7,7 @@ import {
   type SnapshotVerificationResult,
 } from '../../../core/data/snapshot/verify.ts';
 import type { CommandInput, ClusterAccessFlags } from '../../connect/context.ts';
-import { formatValue, parseOutputFormat } from '../../report/output.ts';
+import { printResult, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { joinWithNewlines } from '../../report/text.ts';
 import { formatSize } from '../../report/units.ts';
@@ -24,7 +24,7 @@ export async function runVerify(
   const { terminal } = context;
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
   const verdict = await fetchAndVerify(options);
-  if (format === 'json' || format === 'yaml') terminal.print(formatValue(verdict, format));
+  if (format === 'json' || format === 'yaml') printResult(terminal, verdict, format);
   else terminal.print(joinWithNewlines(verdictLines(verdict)));
   const advice = adviceForSoundPages(verdict, verdict.name);
   if (advice !== undefined) terminal.note(advise`Next: ${advice}`);

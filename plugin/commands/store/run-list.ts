@@ -2,7 +2,7 @@ import { advise, exitCode, type ExitCode } from '../../../core/base/errors/failu
 import { redactStoreDefinition, type RedactedStoreDefinition } from '../../../core/backups/store/definition.ts';
 import type { StoreFlags } from '../../backups/store/run-add.ts';
 import type { CommandContext, CommandInput } from '../../connect/context.ts';
-import { formatNames, formatValue, parseOutputFormat } from '../../report/output.ts';
+import { formatNames, printResult, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { renderTable } from '../../report/table.ts';
 import { joinWithNewlines } from '../../report/text.ts';
@@ -21,7 +21,7 @@ export async function runStoreList(options: CommandInput<StoreFlags>): Promise<E
     terminal.note(`No agent answers (${fallback.why.what}); showing the stores from ${fallback.file}`);
   }
   const redactedStores = stores.map(redactStoreDefinition);
-  if (format === 'json' || format === 'yaml') terminal.print(formatValue({ stores: redactedStores }, format));
+  if (format === 'json' || format === 'yaml') printResult(terminal, { stores: redactedStores }, format);
   else if (format === 'name') {
     terminal.print(
       formatNames(

@@ -3,7 +3,7 @@ import { once } from '../../../core/base/async/once.ts';
 import type { StoreFlags } from '../../backups/store/run-add.ts';
 import { exitCodeFor, testFromNodes, testFromThisMachine, type StoreTestRow } from '../../backups/store/try-store.ts';
 import type { CommandContext, CommandInput } from '../../connect/context.ts';
-import { formatValue, parseOutputFormat } from '../../report/output.ts';
+import { printResult, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { renderTable, type Cell } from '../../report/table.ts';
 import { joinWithNewlines } from '../../report/text.ts';
@@ -27,7 +27,7 @@ export async function runStoreTest(
   ).flat();
   progress.end();
   for (const doubt of doubtsOf(rows)) terminal.doubt(doubt);
-  if (format === 'json' || format === 'yaml') terminal.print(formatValue(buildJsonOutput(resolvedStore, rows), format));
+  if (format === 'json' || format === 'yaml') printResult(terminal, buildJsonOutput(resolvedStore, rows), format);
   else terminal.print(formatResultTable(rows, context));
   for (const [adviceText, affectedRows] of Map.groupBy(rows, ({ failure }) => failure?.next)) {
     if (adviceText !== undefined) {

@@ -5,7 +5,7 @@ import { askAnyAgent } from '../../connect/agent/ask-agents.ts';
 import { rememberRevocations } from '../../connect/agent/sync-access-stores.ts';
 import type { CommandInput } from '../../connect/context.ts';
 import { formatCount } from '../../report/format-count.ts';
-import { formatValue, parseOutputFormat } from '../../report/output.ts';
+import { printResult, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { warnOfUnreachableNodes } from '../../report/unreachable-nodes.ts';
 
@@ -28,7 +28,7 @@ export async function runAccessRevoke(
     connection,
     revokedSigners.map(({ revocation }) => revocation),
   );
-  if (format === 'json' || format === 'yaml') terminal.print(formatValue(reply, format));
+  if (format === 'json' || format === 'yaml') printResult(terminal, reply, format);
   else {
     for (const { certificate } of revoked) {
       const { name: owner, serial, issuedBy, issuedWith } = certificate;

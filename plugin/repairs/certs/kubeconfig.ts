@@ -26,7 +26,7 @@ import {
   type Draft,
   type RunContext,
 } from '../../operation/propose.ts';
-import { formatValue } from '../../report/output.ts';
+import { printResult } from '../../report/output.ts';
 import { issueClientCertificate } from '../../workers/issue-client.ts';
 
 export interface KubeconfigRequest {
@@ -64,7 +64,7 @@ async function issueKubeconfig(
   const backupPath = await saveWithBackup(path, kubeconfigText(user, { ...credentials, server }));
   const expiresAt = notAfter.toISOString();
   if (format === 'json' || format === 'yaml') {
-    terminal.print(formatValue({ file: path, user, server, expiresAt, oldFile: backupPath ?? null }, format));
+    printResult(terminal, { file: path, user, server, expiresAt, oldFile: backupPath ?? null }, format);
   } else terminal.print(`${path}: ${user} at ${server}, valid until ${expiresAt.slice(0, 10)}\n`);
   if (backupPath !== undefined) terminal.note(`The old file is kept as ${backupPath}`);
   terminal.note(`To use it: ${setVariableCommand('KUBECONFIG', path)}`);

@@ -40,7 +40,7 @@ import {
   type RunContext,
   type RepairSources,
 } from '../../operation/propose.ts';
-import { formatValue } from '../../report/output.ts';
+import { printResult } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import type { Dialog } from '../../report/terminal.ts';
 
@@ -72,7 +72,7 @@ async function draftFence(_: object, sources: RepairSources): Promise<Draft> {
     ]);
     const run = ({ context, format }: RunContext) => {
       if (format === 'json' || format === 'yaml') {
-        context.terminal.print(formatValue({ ...document, writes: [] }, format));
+        printResult(context.terminal, { ...document, writes: [] }, format);
       } else context.terminal.printAdvice(lines);
       return Promise.resolve(exitCode.done);
     };
@@ -105,14 +105,12 @@ async function draftFence(_: object, sources: RepairSources): Promise<Draft> {
     progress.wait('reading the old data');
     const writes = await saveAndFindOldWrites(targets, { connection, progress, terminal, signal });
     progress.end();
-    if (format === 'json' || format === 'yaml') terminal.print(formatValue({ ...document, writes }, format));
+    if (format === 'json' || format === 'yaml') printResult(terminal, { ...document, writes }, format);
     else terminal.printAdvice(formatReport(document.nodes, writes, cluster));
     if (unreachableMembers.length > 0) {
-      terminal.note(`warning: not reached, and not stopped: ${document.unreached.join(', ')}`);
+      terminal.doubt(`not reached, and not stopped: ${document.unreached.join(', ')}`);
     }
-    return unreachableMembers.length > 0 || writes.some((write) => 'unread' in write)
-      ? exitCode.degraded
-      : exitCode.done;
+    return writes.some((write) => 'unread' in write) ? exitCode.degraded : exitCode.done;
   };
   return { is: 'action', lines, document, stakes, run };
 }

@@ -17,7 +17,7 @@ import {
   defineRepair,
   type ActionDraft,
 } from '../../operation/propose.ts';
-import { formatValue } from '../../report/output.ts';
+import { printResult } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import {
   openLocalSalvageFiles,
@@ -104,10 +104,8 @@ export async function draftSalvage(request: SalvageRequest, planningContext: Pla
         ? await keepSnapshot(await planKeptSnapshot(owner, 'salvaged'), write, context)
         : await write(to);
     const text = advise`${report}\nSaved ${file}. To use it: $ kubectl etcd restore ${file}\n`;
-    terminal.printAdvice(
-      format === 'json' || format === 'yaml' ? formatValue({ file, ...document }, format) : text,
-      format,
-    );
+    if (format === 'json' || format === 'yaml') printResult(terminal, { file, ...document }, format);
+    else terminal.printAdvice(text);
     return exit;
   };
   if (!restore) return { is: 'action', ...output, run };

@@ -1,5 +1,5 @@
 /** The data and rendering of `snapshot list`. */
-import { formatNames, formatValue, type OutputFormat } from '../../report/output.ts';
+import { formatNames, type OutputFormat } from '../../report/output.ts';
 import { renderTable, type Cell, type Column, type TableOptions } from '../../report/table.ts';
 import { joinWithNewlines } from '../../report/text.ts';
 import { formatAge, formatSize } from '../../report/units.ts';
@@ -10,13 +10,8 @@ export interface SnapshotListRenderOptions extends TableOptions {
   readonly nowMs: number;
 }
 
-export function renderSnapshotList(
-  snapshots: readonly ListedSnapshot[],
-  store: string,
-  options: SnapshotListRenderOptions,
-): string {
+export function renderSnapshotList(snapshots: readonly ListedSnapshot[], options: SnapshotListRenderOptions): string {
   const { format } = options;
-  if (format === 'json' || format === 'yaml') return formatValue({ store, snapshots }, format);
   if (format === 'name') {
     return formatNames(
       'snapshot',

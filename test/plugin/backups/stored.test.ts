@@ -389,7 +389,7 @@ test('lists the newest first, including unfinished, broken, forged and foreign f
   ];
   const listed = buildSnapshotListRows(catalogOf(...entries), { cluster: prod, trust });
   const nowMs = Date.parse('2026-11-20T11:00:00Z');
-  expect(renderSnapshotList(listed, 's3://b', { format: 'table', nowMs }).split('\n')).toEqual([
+  expect(renderSnapshotList(listed, { format: 'table', nowMs }).split('\n')).toEqual([
     'NAME        AGE   SIZE   REVISION   ENCRYPTED   VERIFIED    SIGNED BY   STATE',
     '10:00       1h    7 B    1000       no          read-back   FORGED      complete',
     '08:00       3h    7 B    1000       no          read-back   cp1         complete',
@@ -405,12 +405,10 @@ test('lists the newest first, including unfinished, broken, forged and foreign f
     node: 'cp1,cp2',
   }));
   const unforged = named.filter(({ signature }) => signature.verdict !== 'forged');
-  const at80 = renderSnapshotList(unforged, 's3://b', { format: 'table', nowMs, widthColumns: 80 });
+  const at80 = renderSnapshotList(unforged, { format: 'table', nowMs, widthColumns: 80 });
   expect(at80).toMatch(/^NAME .*STATE\n.* complete\n.* unconfirmed\n.* unfinished\n.* broken\n.* foreign\n$/);
-  expect(renderSnapshotList(named, 's3://b', { format: 'table', nowMs, widthColumns: 80 })).toMatch(
-    /FORGED +complete\n/,
-  );
-  expect(renderSnapshotList(listed, 's3://b', { format: 'name', nowMs })).toBe(
+  expect(renderSnapshotList(named, { format: 'table', nowMs, widthColumns: 80 })).toMatch(/FORGED +complete\n/);
+  expect(renderSnapshotList(listed, { format: 'name', nowMs })).toBe(
     'snapshot/10:00\nsnapshot/08:00\nsnapshot/07:00\n',
   );
 });

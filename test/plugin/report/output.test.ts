@@ -1,7 +1,8 @@
 import { expect, test } from '@jest/globals';
 import fc from 'fast-check';
 import { parse } from 'yaml';
-import { formatNames, formatValue, parseOutputFormat } from '../../../plugin/report/output.ts';
+import { formatNames, formatValue, parseOutputFormat, printResult } from '../../../plugin/report/output.ts';
+import { openScreen } from './screen.ts';
 
 const value = {
   name: 'cp1',
@@ -91,3 +92,11 @@ test.each(['\tindented\nnot indented\n', '\n\ta', '-0o7', '0o7_0', '<<', '\uffff
     expect(formatValue([text], 'yaml')).toMatch(/^- "[ -~]+"\n$/);
   },
 );
+
+test('lists the doubts in a result, even those that arise after it', async () => {
+  const { terminal, written } = openScreen();
+  printResult(terminal, { saved: 'a.db' }, 'json');
+  terminal.doubt('n3 has no quorum');
+  await terminal.flush();
+  expect(JSON.parse(written.stdout)).toEqual({ saved: 'a.db', doubts: ['n3 has no quorum'] });
+});
