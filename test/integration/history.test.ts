@@ -74,7 +74,7 @@ testAll(
       skipped: [],
     });
     expect(
-      JSON.parse((await history(`--deleted -n shop --no-log --store node://${store} --identity right`)).stdout),
+      JSON.parse((await history(`--deleted -n shop --no-log --store node://${store} --identity right`, 3)).stdout),
     ).toMatchObject({ deleted: [{ object: 'deployments/cart', hasValue: true }] });
     expect(await search('deploy/quiet -n shop --no-log')).toMatchObject({
       versions: [{ event: 'created' }, { changes: ['spec.replicas: 0 -> 3'] }],
