@@ -91,7 +91,7 @@ test('with a key at hand, kept files are encrypted, undo the change, and can be 
   expectCode(await run(`kept delete ${files[0]?.id} --yes --cluster-name staging`, noAgent), 5);
   done(await run(`kept delete ${files[0]?.id} ${yes}`, noAgent));
   expect(left()).toHaveLength(2);
-  expectCode(await run(`kept delete --all ${yes}`, noAgent), 3);
+  done(await run(`kept delete --all ${yes}`));
   expect([left(), existsSync(namesake)]).toEqual([[], true]);
 }, 120_000);
 

@@ -64,10 +64,14 @@ export async function runRetainedDataDelete(options: DeleteInput): Promise<ExitC
       ? undefined
       : await requestRetainedData(context, open, { ids, liveCluster: await readLiveCluster(await open(), signal) });
   const { items: deletedItems = [], refusals = [], unreached = [] } = result ?? {};
-  // The agents refused every deletion. The cluster may need its files for the same reason.
   if (refusals.length > 0 && refusals.length === items.length) throw combineRefusals('nothing was deleted', refusals);
-  for (const file of files) await deleteKeptFile(file);
-  terminal.print(`Deleted ${formatTotalSize([...deletedItems, ...files])}.\n`);
+  // If a node must keep its old data, the cluster may need the files for the same reason.
+  const deletedFiles = files.filter(({ id }) => refusals.length === 0 || input.ids.includes(id));
+  for (const file of deletedFiles) await deleteKeptFile(file);
+  terminal.print(`Deleted ${formatTotalSize([...deletedItems, ...deletedFiles])}.\n`);
+  for (const { id, path } of files.filter((file) => !deletedFiles.includes(file))) {
+    terminal.doubt(advise`${path} is kept too; to delete it anyway: $ kubectl etcd kept delete ${id}`);
+  }
   for (const { message, advice: next } of refusals) {
     terminal.doubt(inLines([message, ...(next === undefined ? [] : [advise`  ${next}`])]));
   }
@@ -84,15 +88,12 @@ async function selectForDeletion(input: DeleteInput) {
   }
   const allFiles = await listKeptFiles();
   const needsNodes = isAll || !ids.every(isKeptFileId);
-  const connection = needsNodes ? await catchFailure(open()) : undefined;
-  const cluster = connection instanceof Failure ? undefined : connection?.cluster;
-  const files = allFiles.filter(({ id, path, cluster: name }) => {
-    if (!isAll || ids.includes(id)) return ids.includes(id);
-    return cluster === undefined ? name === flags.clusterName : dirname(path) === keptFolderOf(cluster);
-  });
-  // Several clusters may have the name in --cluster-name, so without a connection it must identify one folder.
-  const worksWithoutNodes = isAll && new Set(files.map(({ path }) => dirname(path))).size === 1;
-  const { items: allItems = [] } = needsNodes ? await listOnNodes(input, worksWithoutNodes) : {};
+  const cluster = needsNodes ? (await open()).cluster : undefined;
+  const files = allFiles.filter(
+    ({ id, path }) => ids.includes(id) || (isAll && cluster !== undefined && dirname(path) === keptFolderOf(cluster)),
+  );
+  // If no agent answers, a safety snapshot may be all that is left of the cluster, so only its ID deletes it.
+  const { items: allItems = [] } = needsNodes ? await listOnNodes(input, false) : {};
   const items = allItems.filter(({ held, operation }) => held !== true && (isAll || ids.includes(operation)));
   const knownIds = [...items.map(({ operation }) => operation), ...files.map(({ id }) => id)];
   const unknownId = ids.find((id) => !knownIds.includes(id));

@@ -4,10 +4,12 @@
  */
 import { afterEach, beforeEach, describe, expect, test } from '@jest/globals';
 import { existsSync, mkdirSync, writeFileSync } from 'node:fs';
-import { join } from 'node:path';
+import { basename, join } from 'node:path';
 import type { OperationOutcome } from '../../../../core/cluster/operation/journal.ts';
 import type { Plan } from '../../../../core/cluster/operation/plan.ts';
+import { keptFolderOf } from '../../../../plugin/backups/kept/kept-folder.ts';
 import { planOf } from '../../../core/cluster/operation/plans.ts';
+import { putFile } from '../../../support/local/put-file.ts';
 import { Agents } from '../../operation/agents.ts';
 import { confirmed, runAgainst } from '../operation/run-against.ts';
 
@@ -67,6 +69,20 @@ describe('kept delete', () => {
     expect(stdout).toContain('Deleted 1 B.');
     expect(stderr).toContain(`warning: n1: ${onHost('n1')} is kept`);
     expect(stderr).toContain(`rm -r ${onHost('n1')}`);
+  });
+
+  test.each([
+    ['all is well', 0, 'done', false],
+    ['a node must keep its old data', 3, 'abandoned', true],
+    ['no agent answers', 1, 'done', true],
+  ] as const)('if %s, --all exits with %d and decides on the safety snapshot', async (when, code, n1, isKept) => {
+    await left({ n1, n2: 'done' });
+    const folder = basename(keptFolderOf((await agents.connection()).cluster));
+    const file = join(agents.folder, '.kube/kubectl-etcd/kept', folder, 'salvaged.db');
+    putFile(file, 'x');
+    if (when === 'no agent answers') for (const node of nodes) await agents.stopOne(node);
+    expect(await run()).toMatchObject({ code });
+    expect(existsSync(file)).toBe(isKept);
   });
 
   test('refuses if nothing can be deleted', async () => {
