@@ -143,6 +143,8 @@ interface InspectionResults {
   };
   /** Set by `doctor` if an API server answers. `sshTargets` has the control-plane machines in --ssh. */
   readonly publication?: PublicationReport & { readonly sshTargets: readonly string[] };
+  /** Set if the request for `publication` timed out. */
+  readonly publicationFailure?: Failure | undefined;
   /** Set by `doctor` if --ssh names workers. */
   readonly ssh?: {
     /** The control-plane machines in --ssh. */

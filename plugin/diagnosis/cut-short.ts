@@ -41,6 +41,9 @@ export function cutShortChecks(cluster: Cluster): CutShortCheck[] {
       ...(hashFailure === undefined
         ? []
         : [{ subject: 'whether the members have the same data', why: hashFailure.what }]),
+      ...(cluster.publicationFailure?.node === name
+        ? [{ subject: 'whether the workers know this control plane', why: cluster.publicationFailure.what }]
+        : []),
       ...(unreadableObjects?.isComplete === false
         ? [{ subject: 'whether all objects are readable', why: 'the scan ended before it had read all objects' }]
         : []),

@@ -3,7 +3,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { inspectionApi } from '../../core/api/routes/inspection.ts';
 import { backupDiscoveryApi } from '../../core/api/routes/node-files.ts';
 import { type FactName, factNames, facts, timeoutMsOf } from '../../core/api/facts.ts';
-import { Failure, catchFailure } from '../../core/base/errors/failure.ts';
+import { Failure, catchFailure, isOneOf } from '../../core/base/errors/failure.ts';
 import { parseObjectKey } from '../../core/data/kubernetes/key-name.ts';
 import { addUnreadableExample, type UnreadableObjects } from '../../core/base/protocol/inspection.ts';
 import { findBrokenLinks } from '../cluster/agent-links.ts';
@@ -215,7 +215,11 @@ async function inspectInDepth(health: Cluster, baseConnection: ClusterConnection
   const publication = health.nodes.some(hasReadyApiServer)
     ? earlyPublication
     : await fetchPublication(cluster, connection, signal);
-  if (publication === undefined) return { ...cluster, ...workers };
+  if (publication instanceof Failure) {
+    // Other failures mean that the check doesn't apply, for example because the cluster wasn't set up by kubeadm.
+    const isCutShort = isOneOf(publication.reason, 'agent-silent', 'link-lost');
+    return { ...cluster, ...workers, ...(isCutShort && { publicationFailure: publication }) };
+  }
   // Drop unreachable nodes that belong to a former control plane, so that no rule advises powering them on.
   const lostNodes = lostControlPlaneNodes(publication, cluster.nodeStates);
   const nodes = cluster.nodes.filter(({ name, details }) => details !== undefined || !lostNodes.includes(name));
@@ -241,20 +245,17 @@ async function withRemainingFacts(
   return await inspectUntilDataReadable(inspectOnce, { timeoutMs: readTimeoutMs, signal, onWait });
 }
 
-/**
- * Fetches a report on whether the cluster's Kubernetes objects match the current control plane. Undefined if the report
- * can't be fetched.
- */
+/** Fetches a report on whether the cluster's Kubernetes objects match the current control plane. */
 async function fetchPublication(
   { nodes }: Cluster,
   connection: ClusterConnection,
   signal: AbortSignal,
-): Promise<Cluster['publication']> {
+): Promise<NonNullable<Cluster['publication']> | Failure> {
   const servingNode = nodes.find(hasReadyApiServer);
   const nodeConnection = { ...connection, nodes: connection.nodes.filter(({ name }) => name === servingNode?.name) };
   const report = await catchFailure(fetchPublicationReport(nodeConnection, signal));
   signal.throwIfAborted();
-  return report instanceof Failure ? undefined : { ...report, sshTargets: connection.ssh?.nodes ?? [] };
+  return report instanceof Failure ? report : { ...report, sshTargets: connection.ssh?.nodes ?? [] };
 }
 
 async function inspectSshWorkers(connection: ClusterConnection, signal: AbortSignal): Promise<Pick<Cluster, 'ssh'>> {

@@ -44,6 +44,11 @@ test.each<[string, Partial<InspectedNode>]>([
   expect(diagnose(clusterWith(node)).exit).toBe(0);
 });
 
+test('is not green if the report on the workers timed out', () => {
+  const publicationFailure = new Failure({ reason: 'agent-silent', what: 'no answer', node: 'cp1' });
+  expect(diagnose({ ...clusterWith({}), publicationFailure }).exit).toBe(3);
+});
+
 test('asks again before it gives up on a probe, and does not count the components as passed', () => {
   const cluster = clusterWith(unansweredProbe);
   const { findings, checks } = diagnose(cluster).diagnosis;
