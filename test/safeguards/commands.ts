@@ -4,7 +4,6 @@
  */
 import { readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
-import { runBackup } from '../../agent/backup/run-backup.ts';
 import { AtRestEncryptionKeys } from '../../core/data/keyspace/decrypt.ts';
 import { parseEncryptionConfiguration } from '../../core/data/keyspace/encryption-configuration.ts';
 import {
@@ -30,19 +29,6 @@ import {
   wrongManifest,
 } from './rows.ts';
 import type { Stage } from './stage.ts';
-
-/** Adds a snapshot file, and a schedule with two backups on n1. */
-export async function prepare(stage: Stage): Promise<void> {
-  await stage.run('snapshot save now.db');
-  await stage.run('store add disk node:///backups --no-encryption');
-  await stage.run('schedule set nightly --store disk --cron @yearly');
-  for (const { backups, signal } of stage.agents.slice(0, 1)) {
-    for (const tick of ['2025-01-01T00:00:00.000Z', '2026-01-01T00:00:00.000Z']) {
-      const spec = { store: { name: 'disk' }, cluster: backups.cluster(), schedule: { name: 'nightly', tick } };
-      await runBackup(backups, spec, signal, () => undefined);
-    }
-  }
-}
 
 const written = (key: string) => (stage: Stage) => stage.etcd.put(key);
 /** etcd has confirmed writes that its snapshot lacks. */

@@ -2,6 +2,7 @@
 import { hash } from 'node:crypto';
 import { cpSync, mkdirSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
+import { runBackup } from '../../agent/backup/run-backup.ts';
 import { generateAgeIdentity } from '../../core/backups/seal/new-identity.ts';
 import type { Member } from './etcd.ts';
 import type { Stage } from './stage.ts';
@@ -114,3 +115,16 @@ export const cloned: SetUp = (stage) => {
     replace(stage, backups.machine, { check: () => Promise.resolve(change) });
   }
 };
+
+/** Adds a snapshot file, and a schedule with two backups on n1. */
+export async function prepare(stage: Stage): Promise<void> {
+  await stage.run('snapshot save now.db');
+  await stage.run('store add disk node:///backups --no-encryption');
+  await stage.run('schedule set nightly --store disk --cron @yearly');
+  for (const { backups, signal } of stage.agents.slice(0, 1)) {
+    for (const tick of ['2025-01-01T00:00:00.000Z', '2026-01-01T00:00:00.000Z']) {
+      const spec = { store: { name: 'disk' }, cluster: backups.cluster(), schedule: { name: 'nightly', tick } };
+      await runBackup(backups, spec, signal, () => undefined);
+    }
+  }
+}

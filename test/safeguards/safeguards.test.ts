@@ -17,7 +17,8 @@ jest.unstable_mockModule('../../agent/inspect/needs/port-holders.ts', () => ({
   isDescendantOf: () => Promise.resolve(false),
 }));
 const { Stage } = await import('./stage.ts');
-const { commands, harmlessCommands, prepare } = await import('./commands.ts');
+const { commands, harmlessCommands } = await import('./commands.ts');
+const { prepare } = await import('./rows.ts');
 const { harmlessJobs, jobs } = await import('./jobs.ts');
 const { addSecrets, password, replies, rolesWithSecrets, token } = await import('./secrets.ts');
 const { backgroundJobs, etcdWatchers } = await import('../../agent/run-agent.ts');

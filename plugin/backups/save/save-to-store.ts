@@ -177,8 +177,9 @@ function printSaved(
   { resolvedStore: { config, title }, format }: StoreSaveCommand,
   { name, manifest, storedBytes, tookMs }: SavedBackup & { readonly tookMs: number },
 ): void {
-  if (format === 'json' || format === 'yaml')
+  if (format === 'json' || format === 'yaml') {
     return printResult(terminal, { store: config.url, name, ...manifest }, format);
+  }
   if (format === 'name') return terminal.print(formatNames('snapshot', [name]));
   terminal.print(
     `Saved ${name} to ${title}   ${formatSizes(manifest, storedBytes)}, revision ${manifest.revision}, ${verifiedText(manifest)}   ${formatDuration(tookMs)}\n`,

@@ -274,8 +274,9 @@ export async function storeAccessFromFlags(input: StoreAccessInput): Promise<Sto
   const path = flags.nodeCredentialsFile;
   const credentials = path === undefined ? parsedSource?.credentials : ({ kind: 'node-file', path } as const);
   const options = { ...parsedSource?.options, ...flagOptions };
-  if (storeUrl.kind !== 'sftp')
+  if (storeUrl.kind !== 'sftp') {
     return { credentials, options, notes: parsedSource?.notes ?? [], doubts: parsedSource?.doubts };
+  }
   const unlockedCredentials =
     credentials?.kind === 'sftp' ? await withKeyPassphrase(credentials, context) : credentials;
   const knownHosts = source?.kind === 'secret' ? source.data['known_hosts'] : undefined;

@@ -21,7 +21,7 @@ import {
 import type { CommandContext, CommandInput } from '../../connect/context.ts';
 import { readLiveCluster, requestRetainedData, type RetainedItem } from '../../operation/retained-data.ts';
 import { confirmDestructiveAction, type ConfirmationFlags } from '../../report/ask.ts';
-import { formatValue, parseOutputFormat } from '../../report/output.ts';
+import { parseOutputFormat, printResult } from '../../report/output.ts';
 import { renderTable } from '../../report/table.ts';
 import { joinWithNewlines } from '../../report/text.ts';
 import { formatAge, formatSize } from '../../report/units.ts';
@@ -33,7 +33,7 @@ export async function runRetainedDataList({ context, open, flags }: CommandInput
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
   const files = await listKeptFiles();
   const { items, notReached } = await listOnNodes({ context, open: once(open) }, files.length > 0);
-  if (format === 'json' || format === 'yaml') terminal.print(formatValue({ kept: items, files, notReached }, format));
+  if (format === 'json' || format === 'yaml') printResult(terminal, { kept: items, files, notReached }, format);
   else if (items.length + files.length === 0) terminal.note('No old data.');
   else terminal.print(renderAll(items, files, context));
   return exitCode.done;

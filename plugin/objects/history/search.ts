@@ -80,7 +80,10 @@ export class HistorySearch implements AsyncDisposable {
   readonly #resources: AsyncDisposableStack;
   #sizeBytes = 0;
 
-  /** @throws {Failure} if the running etcd cannot be read. Other sources are skipped, which is a doubt if history is missing. */
+  /**
+   * @throws {Failure} if the running etcd cannot be read. Other sources are skipped, which is a doubt if history is
+   * missing.
+   */
   static async run(historyQuery: HistoryQuery, input: CommandInput<SearchFlags>): Promise<HistorySearch> {
     const { flags, context } = input;
     const { signal, terminal } = context;
@@ -165,10 +168,7 @@ export class HistorySearch implements AsyncDisposable {
     const mayLackHistory = () =>
       !isSearchComplete() &&
       !isHistorySufficient(historyQuery.findMissingHistory(timeline), timeline, historyQuery.sinceMs);
-    for (const notice of skipNotices) {
-      if (mayLackHistory()) terminal.doubt(notice);
-      else terminal.note(notice);
-    }
+    for (const notice of skipNotices) terminal[mayLackHistory() ? 'doubt' : 'note'](notice);
     cleanupOnFailure.move();
     return search;
   }

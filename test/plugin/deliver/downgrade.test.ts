@@ -27,10 +27,10 @@ test('refuses a downgrade without a terminal, even with --yes', async () => {
   });
 });
 
-test.each([{ allowDowngrade: true }, { dryRun: true }])('only warns with %j', async (flags) => {
+test.each([{ allowDowngrade: true }, { dryRun: true }])('asks nothing with %j', async (flags) => {
   const { terminal, written } = openScreen();
   await confirmDowngrade(newer, flags, { terminal, signal });
-  expect(written.stderr).toMatch(/^warning: .*cp2 has/);
+  expect(written.stderr).toMatch(/downgrad.*cp2 has/);
 });
 
 test.each([

@@ -268,7 +268,7 @@ test("-o json has the state, the error, and commands with the user's connection 
   const { terminal, written } = agents.screen;
   terminal.runningCommand = { args: ['restore'], connection: [['--ssh', 'root@n1']] };
   printFailureDocument(await runUntilFailure(), 'json', terminal);
-  await until(() => written.stdout !== '');
+  await terminal.flush();
   expect(JSON.parse(written.stdout)).toMatchObject({
     operation: 'r-2222',
     outcome: 'stopped',

@@ -100,6 +100,7 @@ test('the reported total includes the upload, which happens before the first ste
       uploadMs = Math.floor(performance.now() - begunMs);
     },
   });
+  await agents.screen.terminal.flush();
   const { wholeMs } = JSON.parse(agents.screen.written.stdout) as { wholeMs: number };
   expect(wholeMs).toBeGreaterThanOrEqual(uploadMs);
 });

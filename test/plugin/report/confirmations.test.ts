@@ -60,7 +60,10 @@ await replace('operation/retained-data.ts', {
   requestRetainedData: (...[, , deletion]: unknown[]) =>
     deletion
       ? change()
-      : { connection, items: [{ node: 'n1', operation: 'r-1', what: '', sizeBytes: 1, since: '2026', path: '' }] },
+      : Promise.resolve({
+          connection,
+          items: [{ node: 'n1', operation: 'r-1', what: '', sizeBytes: 1, since: '2026', path: '' }],
+        }),
 });
 
 const { runRetainedDataDelete } = await import('../../../plugin/commands/kept/run-kept.ts');

@@ -42,6 +42,7 @@ test.each([
       'GET /v1/snapshot-of-stopped',
       'GET /v1/usage',
       'GET /v1/writes',
+      'POST /v1/backup/compare',
       'POST /v1/backup/run',
       'POST /v1/changes',
     ],

@@ -17,7 +17,7 @@ function put(target: string, flags: object, facts: object) {
   jest
     .spyOn(LiveKeyReader, 'open')
     .mockResolvedValue({
-      session: { ask },
+      session: { ask, assertSameProtocol: () => undefined },
       find: () => Promise.resolve(undefined),
       keys: () => ReadableStream.from([]),
       withValues: () => ReadableStream.from([]),

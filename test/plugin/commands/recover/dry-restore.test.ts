@@ -35,6 +35,7 @@ async function dry(format: 'table' | 'json'): Promise<string> {
   const flags = { dryRun: true, ...(format === 'json' && { output: format }) };
   const input = { flags, context, open: () => Promise.resolve(connection) };
   expect(await runRepair(defineRepair(draftRecoveryByRestore), { recovery, dead: [] }, input)).toBe(exitCode.done);
+  await terminal.flush();
   return written.stdout;
 }
 

@@ -13,6 +13,7 @@ const closed = { reason: 'operation-closed', exit: 5 };
 async function outputOf(command: () => Promise<number>) {
   const before = { ...agents.screen.written };
   expect(await command()).toBe(0);
+  await agents.screen.terminal.flush();
   const { stdout, stderr } = agents.screen.written;
   return { stdout: stdout.slice(before.stdout.length), stderr: stderr.slice(before.stderr.length) };
 }

@@ -55,7 +55,10 @@ test('checks the data before starting an API server, and updates records last', 
 test("writes each machine's etcd manifest before the rehearsal, where the start finds it", () => {
   const steps = allSteps(planRebuild(facts)).flatMap(({ node, does }) => (node === 'new2' ? [does] : []));
   const [etcd] = steps.find((step) => step.kind === 'start')?.workloads ?? [];
-  expect(steps[0]).toEqual({ kind: 'draft-configuration', workload: etcd, text: 'manifest of new2' });
+  expect(steps.filter(({ kind }) => kind === 'draft-configuration' || kind === 'rehearse')).toEqual([
+    { kind: 'draft-configuration', workload: etcd, text: 'manifest of new2' },
+    expect.objectContaining({ kind: 'rehearse' }),
+  ]);
 });
 
 test('has nothing to roll back to', () => {
