@@ -4,7 +4,8 @@ import { consentFlags, outputFlag } from '../../command-line/flags.ts';
 const deleteRetainedDataCommand = defineCommand({
   name: 'delete',
   summary: 'Delete old data on the nodes, or files on this machine',
-  details: 'This cannot be undone. First make sure that the cluster is healthy and has a new snapshot.',
+  details:
+    'This cannot be undone. Old data stays on a node while the cluster has no quorum, or if it is newer than the cluster.',
   arguments: { '[id...]': 'Operations or files, as shown by "kept list"' },
   connect: 'prefer-direct',
   flags: { ...consentFlags, '--all': "Delete the data of all operations, and this cluster's files" },

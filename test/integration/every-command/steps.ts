@@ -239,6 +239,9 @@ export const onlyLoaded: Readonly<Record<string, string>> = {
   'agent/access/auto-enrollment/auto-enrollment.ts':
     'needs a node that is not enrolled; test/integration/auto-enrollment.test.ts covers it',
   'agent/access/auto-enrollment/founder.ts': 'needs an API server; test/integration/declared.test.ts covers it',
+  'agent/api-server/agents-namespace.ts': 'needs an API server; test/integration/declared.test.ts covers it',
+  'plugin/command-line/named-etcd.ts':
+    'needs ETCDCTL_ENDPOINTS; test/integration/endpoints/endpoints.test.ts covers it',
   'agent/declaration/follower.ts': 'needs an API server; test/integration/declared.test.ts covers it',
   'agent/declaration/check.ts': 'needs an API server; test/integration/declared.test.ts covers it',
   'agent/install/leave-with-daemonset.ts': 'needs agents in pods; test/e2e/chart.test.ts covers it',
