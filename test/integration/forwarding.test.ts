@@ -14,7 +14,7 @@ import type { FanOutReply } from '../../core/cluster/access/messages.ts';
 import { accessApi } from '../../core/api/routes/access.ts';
 import { agentApi } from '../../core/api/routes/agent.ts';
 import { allEndpoints } from '../../core/api/routes/all.ts';
-import { scheduleApi } from '../../core/api/routes/backups.ts';
+import { backupApi, scheduleApi } from '../../core/api/routes/backups.ts';
 import type { AgentRequest } from '../../core/api/routes/endpoint.ts';
 import { forwardingApi, forwardedTo } from '../../core/api/routes/forwarding.ts';
 import { inspectionApi } from '../../core/api/routes/inspection.ts';
@@ -151,6 +151,7 @@ const requests: readonly AgentRequest[] = [
   keyApi.history.request({ body: { source: 'database', etcdPrefix: '/registry', patterns: [{}] } }),
   rawGet('/v1/hash?revision=2'),
   scheduleApi.run.request({ body: { schedule: 'main' } }),
+  backupApi.compare.request({ body: {} }),
 ];
 /** Needs a stopped etcd. */
 const unanswerable: readonly string[] = [agentApi.snapshotOfStopped.path];

@@ -87,7 +87,7 @@ describe('snapshots', () => {
   });
 
   test('import reports that a piped snapshot has no date', async () => {
-    const { stdout, stderr } = done(await piped('s.db', 'snapshot', 'import', '-', './store'));
+    const { stdout, stderr } = expectCode(await piped('s.db', 'snapshot', 'import', '-', './store'), 3);
     expect(stdout).toMatch(/^Imported standard input/);
     expect(stderr).toContain('counts as taken now');
     expect(readdirSync(join(work, 'store')).filter((name) => /\.db(\.zst)?$/.test(name))).toHaveLength(1);

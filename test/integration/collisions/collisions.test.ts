@@ -88,7 +88,10 @@ async function untilOldBackupsAreReplaced(scene: Scene): Promise<void> {
   const areReplaced = async () => {
     const { code, stdout, stderr } = await scene.plugin(['schedule', 'run', 'main']);
     const stored = scene.stored('.db');
-    const hasOnlyNew = stored.length > 0 && !stored.some((name) => old.includes(name));
+    const fresh = stored.filter((name) => !old.includes(name));
+    // While the members can't be compared, retention keeps the newest backup on which they agreed.
+    const spared = stored.toSorted().findLast((name) => scene.isCompared(name));
+    const hasOnlyNew = fresh.length > 0 && stored.every((name) => fresh.includes(name) || name === spared);
     return (code === 0 && hasOnlyNew) || [stdout, stderr, ...stored].join('\n');
   };
   await until('a full backup and its retention', areReplaced, { timeoutMs: 40_000, intervalMs: 3_000 });

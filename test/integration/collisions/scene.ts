@@ -3,6 +3,7 @@ import { randomBytes } from 'node:crypto';
 import { existsSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { basename, join } from 'node:path';
 import { exitCode } from '../../../core/base/errors/failure.ts';
+import type { SnapshotManifest } from '../../../core/data/snapshot/manifest.ts';
 import { until } from '../../lab/command.ts';
 import { directoryOfEtcd } from '../../lab/etcd-packages.ts';
 import { base64, callEtcd } from '../../support/local/call-etcd.ts';
@@ -92,6 +93,12 @@ export class Scene {
   /** The complete backups of one kind. */
   stored(extension: '.db' | '.inc'): string[] {
     return readdirSync(this.#path('store')).filter((name) => name.endsWith(`${extension}.json`));
+  }
+
+  /** Whether the members agreed on the backup that has this manifest. */
+  isCompared(manifestName: string): boolean {
+    const { compared } = JSON.parse(readFileSync(join(this.#path('store'), manifestName), 'utf8')) as SnapshotManifest;
+    return compared?.result === 'agrees';
   }
 
   /** Waits until the agents have stored another increment by themselves. */

@@ -61,7 +61,11 @@ test('only the commands that need the members are refused', async () => {
   const etcdctl = await throughProxy(resources);
   await succeed(`${etcdctl} snapshot save b.db && ${etcdctl} snapshot verify b.db`);
   expect(await succeed(`${etcdctl} alarm list`)).toMatch(/: no alarms\n$/);
-  expect(await succeed(`${etcdctl} member list -w simple`)).toMatch(/^0, started, .*a list of proxies/s);
+  expect(await run(`${etcdctl} member list -w simple`)).toEqual({
+    code: 3,
+    stdout: expect.stringMatching(/^0, started, /),
+    stderr: expect.stringContaining('a list of proxies'),
+  });
   expect(await succeed(`ln -s "$ETCDCTL" etcdctl && ./${etcdctl} member list`)).toMatch(/^0, started, /);
   const called = await membersCalled(plain, 'Defragment', async () => {
     for (const words of ['status', 'endpoint health --cluster', `defrag ${await consentFor(plain.member('n1'))}`]) {

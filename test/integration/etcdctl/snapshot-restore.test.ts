@@ -174,7 +174,9 @@ test("applies the log of a member's own database", async () => {
   cpSync(join(work, 'm1.etcd'), join(cwd, 'stale'), { recursive: true });
   cpSync(join(work, 'unsummed.db'), join(cwd, 'stale/member/snap/db'));
   execFileSync('chmod', ['-R', 'a+rX', join(cwd, 'stale')]);
-  const ran = await ours('etcdutl snapshot restore stale/member/snap/db --data-dir data --skip-hash-check');
+  const ran = await ours(
+    'etcdutl snapshot restore stale/member/snap/db --data-dir data --skip-hash-check --bump-revision 0',
+  );
   expect(ran).toMatchObject({ code: 0, stdout: expect.stringContaining('revision 16,') });
   expect(await real('etcdutl snapshot status data/member/snap/db -w json')).toContain('"revision":16,');
 });
