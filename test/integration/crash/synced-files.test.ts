@@ -66,7 +66,12 @@ test.each([
     "replaceAccessFile('a', {})",
     /^\.\/a\S+\.part rename \.( |$)/,
   ],
-  ['an old value', 'plugin/keys/change/old-value-file.ts', "saveOldValue('a', Buffer.from('text'))", './a .'],
+  [
+    'an old value',
+    'plugin/backups/kept/keep-file.ts',
+    "keepOldValue({ path: 'a', encryptTo: [] }, Buffer.from('text'))",
+    './a .',
+  ],
   [
     'a backup for kOps',
     'plugin/distributions/deliver.ts',

@@ -84,7 +84,9 @@ async function apiServer() {
 test('restores a deleted namespace, including fields that only the API server can decode', async () => {
   await using file = await temporaryFile(snapshot);
   await using server = await apiServer();
-  const command = ['snapshot', 'put-back', 'namespace/shop', '--from', file.path, '--server', server.url];
+  // Neither the snapshot nor this API server has a kube-system namespace.
+  const target = ['--server', server.url, '--different-cluster', 'unknown'];
+  const command = ['snapshot', 'put-back', 'namespace/shop', '--from', file.path, ...target];
   const environment = { ...process.env, KUBECONFIG: '/nonexistent' };
 
   expect(await runPlugin([...command, '--dry-run'], { environment })).toMatchObject({
