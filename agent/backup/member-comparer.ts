@@ -5,11 +5,10 @@
 import { compareIntervalMs, haveMembersAgreedRecently } from '../../core/backups/comparisons.ts';
 import type { BackupState, RunRecord } from '../../core/backups/node-state.ts';
 import { backupApi } from '../../core/api/routes/backups.ts';
-import { inspectionApi } from '../../core/api/routes/inspection.ts';
 import { messageOf } from '../../core/base/errors/failure.ts';
-import type { KeySpaceHash } from '../../core/base/protocol/inspection.ts';
+import type { MemberDigest } from '../../core/base/protocol/inspection.ts';
 import { Deadline } from '../../core/base/time/deadline.ts';
-import { hashMember } from '../../core/cluster/etcd/check-member.ts';
+import { digestMember } from '../../core/cluster/etcd/check-member.ts';
 import { MemberClient } from '../../core/cluster/etcd/member-client.ts';
 import { quorumSize } from '../../core/cluster/view/majority.ts';
 import { isMemberDamaged, memberDamagedFailure } from '../../core/data/database/member-damaged.ts';
@@ -18,7 +17,7 @@ import type { InstallationClient } from '../access/installation.ts';
 import { localOrRemoteMemberEndpoint, type LocalEtcdAccessor } from '../setups/local-etcd.ts';
 import type { PeerBackupState } from './peer-states.ts';
 
-/** A member commits nothing while it hashes. Up to this size that takes about a second, so every backup compares. */
+/** A comparison reads two databases before the backup begins. Up to this size, that delays it very little. */
 const smallDatabaseBytes = 256 * 1024 ** 2;
 const requestTimeoutMs = 2_000;
 /** Kubernetes compacts every five minutes, so a second compaction is unlikely to spoil the second attempt. */
@@ -40,7 +39,7 @@ interface CompareOptions {
   readonly isForced?: boolean;
 }
 
-interface Vote extends KeySpaceHash {
+interface Vote extends MemberDigest {
   readonly node: string;
 }
 
@@ -107,15 +106,13 @@ export class MemberComparer {
     const outcome = await collectVotes({
       voters,
       peers,
-      hashOwn: async () => {
+      digestOwn: async () => {
         using deadline = new Deadline(timeoutMs, signal);
-        const { revision } = (await client.status(requestTimeoutMs)).header;
-        return { node, ...(await hashMember(endpoint, { node, revision, timeoutMs }, deadline.signal)) };
+        return { node, ...(await digestMember(endpoint, { node }, deadline.signal)) };
       },
-      hashPeer: async (peer, revision) => {
+      digestPeer: async (peer, revision) => {
         using deadline = new Deadline(timeoutMs, signal);
-        // Ask its agent instead of the member, because the agent first checks that hashing won't crash etcd.
-        const reply = installation.ask(peer, inspectionApi.hash.request({ query: { revision } }), deadline.signal);
+        const reply = installation.ask(peer, backupApi.digest.request({ body: { revision } }), deadline.signal);
         return await reply.catch(() => {
           signal.throwIfAborted();
           return undefined;
@@ -146,7 +143,7 @@ export class MemberComparer {
     return haveMembersAgreedRecently(runs, schedule, Date.now());
   }
 
-  /** The other nodes whose members may be hashed. The leader comes last, because its pause delays every client. */
+  /** The other nodes whose members may vote. The leader comes last, because a busy disk there delays every client. */
   async #soundPeers(signal: AbortSignal): Promise<string[]> {
     const peers = (await this.#backups.peers(signal)).filter(
       ({ state }) => state.damage === undefined && state.openOperation === undefined,
@@ -161,39 +158,38 @@ interface Election {
   /** The IDs of the voting members. */
   readonly voters: readonly string[];
   readonly peers: readonly string[];
-  readonly hashOwn: () => Promise<Vote>;
-  /** Undefined if the member sends no hash. */
-  readonly hashPeer: (node: string, revision: number) => Promise<KeySpaceHash | undefined>;
+  readonly digestOwn: () => Promise<Vote>;
+  /** Undefined if the agent doesn't answer, or can't read its member's database. */
+  readonly digestPeer: (node: string, revision: number) => Promise<MemberDigest | undefined>;
 }
 
-/** Hashes one member at a time, so that a quorum keeps working, until a majority of the voters has the same hash. */
+/** Asks one member at a time, until a majority of the voters has the same digest. */
 export async function collectVotes(election: Election, attempt = 1): Promise<Outcome> {
-  const { voters, peers, hashOwn, hashPeer } = election;
-  const own = await hashOwn();
-  const votes = voters.includes(own.memberId ?? '') ? [own] : [];
+  const { voters, peers, digestOwn, digestPeer } = election;
+  const own = await digestOwn();
+  let isRevisionMissing = own.digest === undefined;
+  const votes = !isRevisionMissing && voters.includes(own.memberId) ? [own] : [];
   const nodesOf = (group: readonly Vote[]) => group.map(({ node }) => node);
-  const dissenters = () => nodesOf(votes.filter(({ hash }) => hash !== own.hash));
+  const dissenters = () => nodesOf(votes.filter(({ digest }) => digest !== own.digest));
   const describe = (nodes: readonly string[]) =>
     `its data differs from that of ${nodes.join(' and ')} at revision ${own.revision}`;
-  let wasCompacted = false;
-  for (const node of peers) {
-    const reply = await hashPeer(node, own.revision);
+  for (const node of isRevisionMissing ? [] : peers) {
+    const reply = await digestPeer(node, own.revision);
     if (reply === undefined || reply.etcdClusterId !== own.etcdClusterId) continue;
-    if (!voters.includes(reply.memberId ?? '') || votes.some(({ memberId }) => memberId === reply.memberId)) continue;
-    // A hash covers the history since the last compaction.
-    if (reply.compactRevision !== own.compactRevision) {
-      wasCompacted = true;
+    if (!voters.includes(reply.memberId) || votes.some(({ memberId }) => memberId === reply.memberId)) continue;
+    if (reply.digest === undefined) {
+      isRevisionMissing = true;
       continue;
     }
     votes.push({ ...reply, node });
-    const group = votes.filter(({ hash }) => hash === reply.hash);
+    const group = votes.filter(({ digest }) => digest === reply.digest);
     if (group.length < quorumSize(voters.length)) continue;
-    return reply.hash === own.hash
+    return reply.digest === own.digest
       ? { result: 'agrees', dissenters: dissenters() }
       : { result: 'outvoted', why: describe(nodesOf(group)) };
   }
-  if (wasCompacted && attempt < maxAttempts) return await collectVotes(election, attempt + 1);
+  if (isRevisionMissing && attempt < maxAttempts) return await collectVotes(election, attempt + 1);
   return dissenters().length > 0
     ? { result: 'disputed', why: `${describe(dissenters())}, and no majority shows which is right` }
-    : { result: 'unknown', why: `only ${votes.length} of ${voters.length} members sent a hash that can be compared` };
+    : { result: 'unknown', why: `only ${votes.length} of ${voters.length} members could be read at the same revision` };
 }

@@ -2,6 +2,7 @@ import type { BackupEvent } from '../../core/backups/messages.ts';
 import { defaultTimeLimitSeconds } from '../../core/backups/schedule.ts';
 import { backupApi, scheduleApi } from '../../core/api/routes/backups.ts';
 import { catchFailure, Failure } from '../../core/base/errors/failure.ts';
+import { digestMember } from '../../core/cluster/etcd/check-member.ts';
 import { isAnswered } from '../../core/data/snapshot/answers.ts';
 import { route, type Routes } from '../../core/api/server/route.ts';
 import { getScheduleByName, type BackupService } from './backup-service.ts';
@@ -57,6 +58,11 @@ export function backupRoutes(backups: BackupService): Routes {
     route(backupApi.compare, async (request) => ({
       compared: await backups.comparer.compare(await request.json(), request.signal),
     })),
+
+    route(backupApi.digest, async (request) => {
+      const { revision } = await request.json();
+      return await digestMember(await backups.dependencies.etcd.endpoint(), { node, revision }, request.signal);
+    }),
 
     route(backupApi.etcdMachine, async (request) => {
       const { encryptTo } = await request.json();

@@ -8,6 +8,7 @@ import { join } from 'node:path';
 import { Readable } from 'node:stream';
 import { json } from 'node:stream/consumers';
 import { finished } from 'node:stream/promises';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { afterAll, beforeAll, describe, expect, jest, test } from '@jest/globals';
 import type { MemberEndpoint } from '../../core/cluster/etcd/member-client.ts';
 import { openSnapshot } from '../../core/cluster/etcd/snapshot.ts';
@@ -16,6 +17,7 @@ import type { Diagnosis } from '../../plugin/diagnosis/diagnose.ts';
 import type { StatusDocument } from '../../plugin/status/document.ts';
 import { until } from '../lab/command.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
+import { readEtcdMetrics } from '../support/local/call-etcd.ts';
 import { done, expectCode } from '../support/local/expect-code.ts';
 import { listenLocally } from '../support/local/listen-locally.ts';
 import { startLocalCluster, type LocalCluster } from '../support/local/local-cluster.ts';
@@ -131,6 +133,51 @@ test('a burst of writes and a compaction raise no alarm, and retention deletes t
   expect(after).toMatchObject({ pagesChecked: true, unleased: { keys: 601 } });
   expect(after.holdsLess).toBeUndefined();
   expect(stored()).toEqual([after.name, `${after.name}.json`]);
+});
+
+test('sound members agree during writes and compactions, and etcd is never asked to hash', async () => {
+  const countHashes = async () => {
+    const pages = nodes.map(async (node) => await readEtcdMetrics(cluster.member(node)));
+    return (await Promise.all(pages)).map(
+      (page) => /^etcd_mvcc_hash_rev_duration_seconds_count (\d+)/m.exec(page)?.[1] ?? 'none',
+    );
+  };
+  const hashesBefore = await countHashes();
+  expect(hashesBefore).not.toContain('none');
+  const compare = async (node: string) =>
+    (await outputOf<SnapshotManifest>('snapshot', 'save', `node://${work}/busy`, '--no-encryption', '--from', node))
+      .compared?.result;
+  const start = Number((await putHundred('/churn/0/', 1)).header.revision);
+  const load = { revision: start, compacted: start, compactUpTo: start, isOver: false };
+  const writer = (async () => {
+    for (let round = 0; !load.isOver; round += 1) {
+      await putHundred(`/churn/${round % 3}/`, 100 + round);
+      const range = { key: base64(`/churn/${round % 2}/1`), range_end: base64(`/churn/${round % 2}/5`) };
+      load.revision = Number((await etcd('deleterange', range)).header.revision);
+      // Keep pace with the writes, so that compactions also run while the members are read.
+      const revision = load.compactUpTo === Infinity ? load.revision : Math.min(load.compactUpTo, load.compacted + 2);
+      if (revision > load.compacted) await etcd('compaction', { revision });
+      load.compacted = revision;
+      await sleep(20);
+    }
+  })();
+  try {
+    for (const node of [...nodes, ...nodes]) {
+      expect(await compare(node)).toBe('agrees');
+      // Like Kubernetes, compact only revisions that have been there for a while.
+      load.compactUpTo = load.revision;
+    }
+    // A compaction that passes the revision may prevent a result, but must never produce a wrong one.
+    load.compactUpTo = Infinity;
+    for (const node of nodes) expect(await compare(node)).toMatch(/^(?:agrees|unknown)$/);
+  } finally {
+    load.isOver = true;
+    await writer;
+  }
+  await etcd('deleterange', { key: base64('/churn/'), range_end: base64('/churn0') });
+  const { members } = await outputOf<StatusDocument>('status');
+  expect(members.map(({ status }) => status)).toEqual(['healthy', 'healthy', 'healthy']);
+  expect(await countHashes()).toEqual(hashesBefore);
 });
 
 testAll('a store whose parent directory is missing is an error, and the agent keeps running', async () => {

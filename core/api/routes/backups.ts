@@ -18,6 +18,7 @@ import {
   testNotifyRequest,
 } from '../../backups/messages.ts';
 import { backupState } from '../../backups/node-state.ts';
+import { memberDigest } from '../../base/protocol/inspection.ts';
 import { backupHistory } from '../../data/snapshot/lineage.ts';
 import { memberAgreement } from '../../data/snapshot/manifest.ts';
 import { defineEndpoint } from './endpoint.ts';
@@ -65,6 +66,14 @@ export const backupApi = {
     worksAcrossVersions: 'saving',
     body: v.object({ isForced: v.optional(v.boolean(), false) }),
     reply: v.object({ compared: v.optional(memberAgreement) }),
+  }),
+  /** The digest of this node's member, for another agent's comparison. */
+  digest: defineEndpoint({
+    method: 'POST',
+    path: '/v1/backup/digest',
+    role: 'admin',
+    body: v.object({ revision: memberDigest.entries.revision }),
+    reply: memberDigest,
   }),
   /** This etcd machine's files, for the recovery bundle of a control-plane node. */
   etcdMachine: defineEndpoint({

@@ -281,6 +281,15 @@ export const keySpaceHash = v.object({
 });
 export type KeySpaceHash = v.InferOutput<typeof keySpaceHash>;
 
+export const memberDigest = v.object({
+  memberId: v.string(),
+  etcdClusterId: v.string(),
+  revision: nonNegativeInt,
+  /** Absent if the member hasn't reached the revision, or has compacted it. */
+  digest: v.optional(nonNegativeInt),
+});
+export type MemberDigest = v.InferOutput<typeof memberDigest>;
+
 export const unreadableObjects = v.object({
   /** A sample of the unreadable objects, chosen by `addUnreadableExample`. */
   objects: v.array(

@@ -1,7 +1,8 @@
 import { EventEmitter, once } from 'node:events';
 import { checkPages, type PageCheckResult, type PageCheckListener } from '../../data/database/check-pages.ts';
 import { memberDamagedFailure } from '../../data/database/member-damaged.ts';
-import type { KeySpaceHash } from '../../base/protocol/inspection.ts';
+import { StateDigest } from '../../data/database/state-digest.ts';
+import type { KeySpaceHash, MemberDigest } from '../../base/protocol/inspection.ts';
 import { asFailure, Failure, messageOf } from '../../base/errors/failure.ts';
 import { openFile, type RandomAccessSource } from '../../base/files/source.ts';
 import { BufferRing } from '../../base/protocol/block-buffers.ts';
@@ -13,6 +14,7 @@ import { memberNotRespondingFailure } from './silent-member.ts';
 import { brokenStreamFailure, streamSnapshot } from './snapshot-stream.ts';
 
 const pieceBytes = 128 * 1024;
+const statusTimeoutMs = 2_000;
 
 /**
  * Checks every page of this node's member without saving anything. The result also goes to `endpoint.onChecked`.
@@ -23,19 +25,53 @@ export async function checkMemberDatabase(
   endpoint: MemberEndpoint,
   node: string,
   signal: AbortSignal,
+  listener?: PageCheckListener,
 ): Promise<PageCheckResult | undefined> {
   const { dbSizeBytes } = await describeSnapshotSource(endpoint, node);
   await using liveDatabase = await openLiveDatabase(endpoint, dbSizeBytes, signal);
-  if (liveDatabase !== undefined) return await checkAndReportDatabasePages(endpoint, liveDatabase.source(), signal);
-  for (const stream = streamAndVerifySnapshot(endpoint, dbSizeBytes, signal); ;) {
+  if (liveDatabase !== undefined) {
+    return await checkAndReportDatabasePages(endpoint, liveDatabase.source(), signal, listener);
+  }
+  for (const stream = streamAndVerifySnapshot(endpoint, dbSizeBytes, signal, listener); ;) {
     const { done, value } = await stream.next();
     if (done === true) return value;
   }
 }
 
 /**
- * Has a member hash its keys and values up to a revision. Checks the pages first, because hashing reads every page and
- * etcd crashes on a damaged one.
+ * Checks a member's pages, and computes the digest of its keys along the way. etcd only holds a read transaction, which
+ * it opens after committing the writes that it has applied.
+ * @param options.revision by default, the member's current one.
+ * @throws {Failure} `member-damaged`, `etcd-silent`, `snapshot-interrupted`.
+ */
+export async function digestMember(
+  endpoint: MemberEndpoint,
+  options: { readonly node: string; readonly revision?: number },
+  signal: AbortSignal,
+): Promise<MemberDigest> {
+  const { node } = options;
+  using client = new MemberClient(endpoint);
+  const { header } = await client.status(statusTimeoutMs).catch((error: unknown) => {
+    throw memberNotRespondingFailure(error, node);
+  });
+  const revision = options.revision ?? header.revision;
+  const digest = new StateDigest(revision);
+  const verdict = await checkMemberDatabase(endpoint, node, signal, digest);
+  if (verdict === undefined) {
+    throw new Failure({
+      reason: 'summary-not-in-stream',
+      what: "cannot read the member's database file, and there is no room for a temporary copy",
+      node,
+      next: 'free some space on the node',
+    });
+  }
+  if ('damage' in verdict) throw memberDamagedFailure(node, verdict.damage);
+  return { memberId: header.memberId, etcdClusterId: header.clusterId, revision, digest: digest.value };
+}
+
+/**
+ * Has a member hash its keys and values up to a revision. The member applies no writes meanwhile, so use this only when
+ * a person asks. Checks the pages first, because hashing reads every page and etcd crashes on a damaged one.
  * @throws {Failure} `member-damaged`, `etcd-silent`.
  */
 export async function hashMember(

@@ -1,5 +1,6 @@
 /** The page check, which a database must pass before its backup counts as good. */
 import { checkDatabase } from '../bbolt/check.ts';
+import type { Database } from '../bbolt/database.ts';
 import type { Page } from '../bbolt/page.ts';
 import { Failure, isOneOf } from '../../base/errors/failure.ts';
 import type { RandomAccessSource } from '../../base/files/source.ts';
@@ -22,6 +23,8 @@ export interface PageCheckListener {
   addLeaf(page: Page): void;
   /** Called only if the whole database is intact. */
   finish(summary: SnapshotSummary): void;
+  /** Called after `finish`, for a listener that may need more than one scan. */
+  rescan?(database: Database, signal?: AbortSignal): Promise<void>;
 }
 
 /**
@@ -50,6 +53,7 @@ export async function checkPages(
     });
     const summary = await summarizeDatabase(database);
     listener?.finish(summary);
+    await listener?.rescan?.(database, signal);
     return { summary, unleased: keyCounter.total() };
   } catch (error) {
     const damage = damageFromError(error);

@@ -4,26 +4,26 @@ import { haveMembersAgreedRecently } from '../../../core/backups/comparisons.ts'
 import type { RunRecord } from '../../../core/backups/node-state.ts';
 
 /**
- * @param members one word for each member, ours first: its hash, or `-` if it is down. A suffix marks a member that has
- * just compacted (`c`), that always has another compaction (`C`), a learner (`l`), or one of another cluster (`x`).
+ * @param members one word for each member, ours first: its digest, or `-` if it is down. A suffix marks a member that
+ * has compacted the revision once (`c`) or every time (`C`), a learner (`l`), or one of another cluster (`x`).
  */
 async function vote(members: string) {
   const words = members.split(' ');
   const asked: string[] = [];
-  const hashOf = (node: string) => {
+  const digestOf = (node: string) => {
     const word = words[Number(node.slice(1))] ?? '-';
     const isCompacted = word.endsWith('C') || (word.endsWith('c') && !asked.includes(node));
     asked.push(node);
     const etcdClusterId = word.endsWith('x') ? 'other' : 'ours';
-    const hash = isCompacted ? 99 : Number.parseInt(word);
-    return { node, memberId: node, etcdClusterId, revision: 7, hash, compactRevision: isCompacted ? 5 : -1 };
+    const digest = isCompacted ? undefined : Number.parseInt(word);
+    return { node, memberId: node, etcdClusterId, revision: 7, digest };
   };
   const nodes = words.map((_, index) => `n${index}`);
   const outcome = await collectVotes({
     voters: nodes.filter((_, index) => words[index]?.endsWith('l') !== true),
     peers: nodes.slice(1),
-    hashOwn: () => Promise.resolve(hashOf('n0')),
-    hashPeer: (node) => Promise.resolve(words[nodes.indexOf(node)] === '-' ? undefined : hashOf(node)),
+    digestOwn: () => Promise.resolve(digestOf('n0')),
+    digestPeer: (node) => Promise.resolve(words[nodes.indexOf(node)] === '-' ? undefined : digestOf(node)),
   });
   return { ...outcome, asked: asked.join(' ') };
 }
@@ -41,7 +41,9 @@ test.each<[what: string, members: string, expected: object]>([
   ['gives a learner no vote', '1l 1 2 2', { result: 'outvoted' }],
   ["ignores another cluster's members", '1 2x 2x', { result: 'unknown' }],
   ['starts again after a compaction', '1 1c 1c', { result: 'agrees', dissenters: [], asked: 'n0 n1 n2 n0 n1' }],
-  ['never compares across compactions', '1 1C 1C', { result: 'unknown' }],
+  ['starts again after its own compaction', '1c 1 1', { result: 'agrees', asked: 'n0 n0 n1' }],
+  ['gives up if the others always compact the revision', '1 1C 1C', { result: 'unknown' }],
+  ['is not outvoted without a digest of its own', '1C 1 1', { result: 'unknown' }],
 ])('%s: %s', async (_what, members, expected) => {
   expect(await vote(members)).toMatchObject(expected);
 });
