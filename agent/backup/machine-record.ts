@@ -66,7 +66,8 @@ export class MachineRecord {
       await this.#cache.set('machine', JSON.stringify(recorded));
       return undefined;
     }
-    const id = newMachineId([node, recorded, machine]);
+    // Leave out the facts that come and go, such as a virtual IP, because a CronJob passes the same answer each time.
+    const id = newMachineId([node, recorded, differences, machine.hardwareId ?? machine.systemId]);
     if (!answers.includes(id)) return { differences, id };
     if (!isAnswered(history.current, id)) {
       const answer = { id, number: nextBackupNumber(history.current) };

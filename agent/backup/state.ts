@@ -58,8 +58,7 @@ export async function backupStateOf(backups: BackupService, maxRuns = maxReplyRu
   const damage = await dependencies.etcd.damage?.current();
   const isRemote = role === undefined && (await backups.isRemote());
   // A machine that has lost its address needs a `readdress` first, which may explain the change.
-  const machineChange =
-    schedules.length > 0 && (role !== undefined || isRemote) ? await backups.machine.check() : undefined;
+  const machineChange = role !== undefined || isRemote ? await backups.machine.check() : undefined;
   const storesWithoutKey = storesAwaitingChoice({ stores: stores.definitions(), schedules }).map(({ name, url }) => ({
     name,
     url,

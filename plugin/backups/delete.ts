@@ -235,17 +235,25 @@ export async function planPruneForCluster(
 
 /**
  * A clone would take the original's backups for its own.
+ * @param answers the IDs from `--accept`. The agents don't record them, because a CronJob's role may not change anything.
  * @throws {Failure} `machine-changed`, exit code 5, if an agent has an unexplained new machine or address.
  */
-export async function assertIsNoClone(connection: ClusterConnection, signal: AbortSignal): Promise<void> {
+export async function assertIsNoClone(
+  connection: ClusterConnection,
+  answers: readonly string[],
+  signal: AbortSignal,
+): Promise<void> {
   const replies = await askEachAgent(connection, backupApi.state.request({ query: { runCount: 0 } }), signal);
-  for (const [node, reply] of replies) {
-    if (reply instanceof Failure || reply.machineChange === undefined) continue;
-    throw refusalFailure({
-      reason: 'machine-changed',
-      what: `nothing is deleted, because ${node} may be a clone`,
-      why: reply.machineChange.differences.join('; '),
-      next: advise`see how to confirm that the backups are this cluster's: $ kubectl etcd schedule status`,
-    });
-  }
+  const changes = [...replies].flatMap(([node, reply]) =>
+    reply instanceof Failure || reply.machineChange === undefined ? [] : { node, ...reply.machineChange },
+  );
+  const unanswered = changes.filter(({ id }) => !answers.includes(id));
+  if (unanswered.length === 0) return;
+  const nodes = unanswered.map(({ node }) => node);
+  throw refusalFailure({
+    reason: 'machine-changed',
+    what: `nothing is deleted, because ${nodes.join(', ')} may be ${nodes.length === 1 ? 'a clone' : 'clones'}`,
+    why: unanswered.map(({ node, differences }) => `${node}: ${differences.join('; ')}`).join('\n'),
+    next: `if the backups are this cluster's, and no original needs them, add ${unanswered.map(({ id }) => `--accept ${id}`).join(' ')}`,
+  });
 }

@@ -193,6 +193,28 @@ describe('`snapshot prune` of a directory', () => {
     expect(snapshotFilesIn(directory('volume'))).toEqual([newest, `${newest}.json`]);
   }, 60_000);
 
+  test('deletes nothing on a clone that has no schedule, until the job passes the answer', async () => {
+    const prune = (...flags: string[]) =>
+      plugin('snapshot', 'prune', './volume', ...keepOne, ...flags, '--access', 'job.json');
+    const recordPath = join(cluster.member('n1').directory, 'state/backup/machine.json');
+    const restartWith = async (record: string) => {
+      await cluster.killAgent('n1');
+      writeFileSync(recordPath, record);
+      await cluster.restartAgent('n1');
+    };
+    succeeded(await plugin('snapshot', 'save', 'volume/later.db'));
+    const before = snapshotFilesIn(directory('volume'));
+    const record = readFileSync(recordPath, 'utf8');
+    await restartWith(record.replaceAll(/[\w.]+:\d+(?=\\")/g, 'original:2379'));
+    const { stderr } = expectCode(await prune(), 5);
+    expect(stderr).toContain('n1 may be a clone');
+    expectCode(await prune('--accept', `ours-${'0'.repeat(20)}`), 5);
+    expect(snapshotFilesIn(directory('volume'))).toEqual(before);
+    succeeded(await prune('--accept', /ours-\w+/.exec(stderr)?.[0] ?? ''));
+    expect(snapshotFilesIn(directory('volume'))).toEqual(['later.db', 'later.db.json']);
+    await restartWith(record);
+  }, 60_000);
+
   test.each([
     ['plain', []],
     ['compressed', ['--compress', 'zstd']],

@@ -28,9 +28,11 @@ import { formatTotalSize } from './run-delete.ts';
  * those.
  */
 export async function runSnapshotPrune(
-  options: CommandInput<ClusterAccessFlags & DeleteFlags & RetentionFlags & { readonly output?: string }> & {
-    readonly store: string | undefined;
-  },
+  options: CommandInput<
+    ClusterAccessFlags &
+      DeleteFlags &
+      RetentionFlags & { readonly output?: string; readonly accept?: readonly string[] }
+  > & { readonly store: string | undefined },
 ): Promise<ExitCode> {
   const { flags, context } = options;
   const { terminal, signal } = context;
@@ -60,7 +62,7 @@ export async function runSnapshotPrune(
     return exitCode.done;
   }
   terminal.note(renderDecisions(decisions, context) + formatSummary(decisions, resolvedStore.title, 'will be deleted'));
-  await assertIsNoClone(await storeContext.open(), signal);
+  await assertIsNoClone(await storeContext.open(), flags.accept ?? [], signal);
   await confirmDestructiveAction(flags, { terminal, cluster: cluster.name, signal });
   // Delete the oldest first. A bucket that locks recent objects will refuse to delete them, and by then the old
   // snapshots are already gone.

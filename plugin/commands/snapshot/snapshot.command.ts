@@ -1,6 +1,7 @@
 import { saveFlags, type SaveFlags } from '../../backups/save/flags.ts';
 import { defineGroup, hiddenAlias, defineCommand } from '../../command-line/command.ts';
 import {
+  multiValueFlag,
   outputFlag,
   snapshotFlags,
   ageIdentityFlag,
@@ -166,6 +167,7 @@ const pruneCommand = defineCommand({
   flags: {
     ...consentFlags,
     ...retentionFlags,
+    '--accept <id>': multiValueFlag('Confirm that a changed machine is not a clone, with the ID from the refusal'),
     '--dry-run': 'Show what would be deleted, and why, and exit',
     ...outputFlag('json or yaml'),
   },
@@ -177,7 +179,7 @@ const pruneCommand = defineCommand({
   exits: {
     done: 'deleted, or there was nothing to delete',
     degraded: "nothing was deleted, because no file in the store is known to be this cluster's snapshot",
-    refused: 'refused, because it was not confirmed; nothing was deleted',
+    refused: 'refused, because it was not confirmed or the cluster may be a clone; nothing was deleted',
   },
   run: async (input, { store }) => (await import('./run-prune.ts')).runSnapshotPrune({ ...input, store }),
 });
