@@ -3,7 +3,7 @@ import { describe, expect, test } from '@jest/globals';
 import type { Message } from '../../../core/base/errors/advice.ts';
 import { emptyHistory } from '../../../core/data/snapshot/lineage.ts';
 import { Failure } from '../../../core/base/errors/failure.ts';
-import { incrementalManifestFormat, type SnapshotManifest } from '../../../core/data/snapshot/manifest.ts';
+import { incrementalManifestFormat } from '../../../core/data/snapshot/manifest.ts';
 import {
   assertKeepsNewestVerified,
   deleteCatalogEntries,
@@ -20,7 +20,7 @@ import { findStoredSnapshot } from '../../../plugin/stores/catalog/stored-snapsh
 import { StoreConnections } from '../../../plugin/stores/store-connections.ts';
 import type { CatalogEntry, StoreConnection } from '../../../plugin/stores/store-connection.ts';
 import { testAll } from '../../support/local/tier.ts';
-import { manifestOf, prod, test7 } from '../repairs/restore/facts.ts';
+import { prod, test7 } from '../repairs/restore/facts.ts';
 import { catalogOf, each, of, signal, snapshot, store, told, trust } from './catalogs.ts';
 
 describe('resolving "latest"', () => {
