@@ -101,7 +101,8 @@ export async function withoutQuorum(trial: Trial): Promise<void> {
       () => trial.json('status', [], { codes: [4] }),
       () => trial.json('doctor', [], { codes: [4] }),
       () => trial.json('salvage', [join(root, 'n3/data'), '--dry-run']),
-      () => trial.json('recover', ['--dead', 'n2', '--dead', 'n3', ...consent, '--dry-run']),
+      // The samples' store `away` can't be read, and might have a newer backup.
+      () => trial.json('recover', ['--dead', 'n2', '--dead', 'n3', ...consent, '--dry-run'], { codes: [3] }),
     ],
     (run) => run(),
   );

@@ -13,6 +13,7 @@ const scripts = join(import.meta.dirname, 'scripts');
 export async function runScripts(trial: Trial): Promise<void> {
   await restoreAndHangUp(trial);
   await Promise.all([backUp(trial), removeSampleSchedules(trial)]);
+  await chooseEncryption(trial);
   await renewExpiring(trial);
 }
 
@@ -90,6 +91,16 @@ async function backUp(trial: Trial): Promise<void> {
 async function removeSampleSchedules(trial: Trial): Promise<void> {
   const { schedules } = readJson('said/schedule-list.json') as { schedules: { name: string }[] };
   for (const { name } of schedules) await trial.json('schedule remove', [name]);
+}
+
+/** The changelog's upgrade step for stores without a key, which `doctor` reports until then. */
+async function chooseEncryption(trial: Trial): Promise<void> {
+  const { stores } = readJson('said/store-list.json') as {
+    stores: { name: string; url: string; encryptTo?: unknown }[];
+  };
+  for (const { name, url, encryptTo } of stores) {
+    if (encryptTo === undefined) await trial.json('store add', [name, url, '--overwrite', '--no-encryption']);
+  }
 }
 
 async function renewExpiring(trial: Trial): Promise<void> {

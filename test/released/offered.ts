@@ -3,6 +3,7 @@ import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { basename, join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { parse, parseAllDocuments } from 'yaml';
+import { reasons } from '../../core/base/errors/reasons.ts';
 import { checkout } from './cluster.ts';
 
 interface Option {
@@ -192,15 +193,10 @@ function metrics(): string[] {
 
 /** Failure reasons and event names, which are documented as stable. */
 function words(): string[] {
-  const reasons = ['core', 'agent', 'plugin']
-    .flatMap((room) => filesIn(join(checkout, room)))
-    .flatMap((file) =>
-      [...readFileSync(file, 'utf8').matchAll(/\breason: '([a-z0-9-]+)'/g)].map(([, reason]) => `reason ${reason}`),
-    );
   const events = filesIn(join(checkout, 'docs'), 'metrics.md').flatMap(
     (file) => readFileSync(file, 'utf8').match(/(?<=`)Etcd[A-Z]\w+(?=`)/g) ?? [],
   );
-  return [...reasons, ...events.map((name) => `event ${name}`)];
+  return [...reasons.map((reason) => `reason ${reason}`), ...events.map((name) => `event ${name}`)];
 }
 
 async function load(file: string): Promise<unknown> {
