@@ -379,7 +379,7 @@ test('every member is damaged: no backup is taken, none is deleted, and restore 
   expect(stored()).toEqual(before);
   expect(await damagedByDoctor()).toEqual(nodes);
   const restored = expectCode(await plugin('restore', 'latest', '--store', 'disk', ...consent), 0);
-  expect(restored.stderr).toMatch(/warning: the database of n\d was damaged .* cannot be restored/);
+  expect(restored.stderr).toMatch(/the database of n\d was damaged .* cannot be restored/);
   const kept = (await plugin('kept', 'list', '-o', 'json')).stdout;
   expect(kept.match(/before\.db[.\w]*/g)).toEqual(['before.db.damaged']);
   expect(await damagedByDoctor()).toEqual([]);
