@@ -62,6 +62,7 @@ await replace('operation/retained-data.ts', {
       ? change()
       : Promise.resolve({
           connection,
+          unreached: new Map(),
           items: [{ node: 'n1', operation: 'r-1', what: '', sizeBytes: 1, since: '2026', path: '' }],
         }),
 });
