@@ -61,7 +61,7 @@ export async function checkVariables(
       isNamedByVariable(connection, context),
     ));
     if (isObeyed === false) {
-      const advice = needsNode === undefined ? adviceToUseVariables(context) : undefined;
+      const advice = needsNode === undefined ? howToUseVariables(context) : undefined;
       throw conflict(
         `ETCDCTL_ENDPOINTS names no member of ${inUse}`,
         advice ?? 'or choose the cluster with --context or --access',
@@ -91,18 +91,23 @@ function namesOfSet(names: readonly string[], environment: NodeJS.ProcessEnv): s
 }
 
 /** How to run the command with the variables, after another route has failed. Undefined if they describe no etcd. */
-export function adviceToUseVariables({ environment, terminal }: CommandContext): Message | undefined {
+export function adviceToUseVariables(context: CommandContext): Message | undefined {
+  const { environment } = context;
   if (environment['ETCDCTL_DISCOVERY_SRV']) return "ETCDCTL_DISCOVERY_SRV was ignored; give etcd's URLs in --endpoints";
   if (!hasEndpointHint({}, environment)) return undefined;
+  const ignored = environment['ETCDCTL_ENDPOINTS'] ? 'ETCDCTL_ENDPOINTS was' : 'the ETCDCTL_* variables were';
+  return advise`${ignored} ignored; ${howToUseVariables(context)}`;
+}
+
+function howToUseVariables({ environment, terminal }: CommandContext): Message {
   const endpoints = environment['ETCDCTL_ENDPOINTS']?.replace(/.*@.*/s, 'URLS');
-  const ignored = endpoints ? 'ETCDCTL_ENDPOINTS was ignored' : 'the ETCDCTL_* variables were ignored';
   const flag = ['--endpoints', endpoints || '127.0.0.1:2379'];
   const { args = [], connection = [] } = terminal.runningCommand ?? {};
   const [otherFlag] = connection.find(([name]) => name !== '--all-members') ?? [];
   // Connection flags conflict with --endpoints, and like the value of `put` they may be secret.
   if (otherFlag !== undefined) {
-    return `${ignored}; to use the variables, give ${flag.join(' ')} instead of ${otherFlag}`;
+    return `to use the variables, give ${flag.join(' ')} instead of ${otherFlag}`;
   }
-  if (args[0] === 'put') return `${ignored}; to use the variables, add ${flag.join(' ')}`;
-  return advise`${ignored}; to use the variables: $ kubectl etcd ${args} ${flag}`;
+  if (args[0] === 'put') return `to use the variables, add ${flag.join(' ')}`;
+  return advise`to use the variables: $ kubectl etcd ${args} ${flag}`;
 }

@@ -265,6 +265,9 @@ export const commands: Readonly<Record<string, Row>> = {
     guards: {
       'if the snapshot lacks confirmed writes': [/snapshot-behind/, staleSnapshot],
       'if the snapshot is damaged': [/exit 1$/, damagedSnapshot],
+      "if the store's name is mistyped": [/no store named dsik/, asIs, { line: 'snapshot save dsik' }],
+      'if a file name follows the store': [/looks like a store/, asIs, { line: 'snapshot save disk:nightly' }],
+      'if a URL lacks a slash': [/looks like a store/, asIs, { line: 'snapshot save node:/backups' }],
     },
   },
   'etcdctl snapshot save new.db @n1': {

@@ -77,6 +77,7 @@ export async function resolveSaveTarget(
   ) {
     return await resolveStoreTarget({ kind: 'name', name: destination });
   }
+  if (destination !== undefined) await assertIsNoMistypedStore(destination, storeContext);
   const needsEncoding = (flags.encryptTo ?? []).length > 0 || flags.compress !== undefined || flags.withPki === true;
   if (destination === undefined || (await isFolder(destination))) {
     if (needsEncoding) return await resolveStoreTarget({ kind: 'url', url: resolve(destination ?? '.') });
@@ -96,12 +97,31 @@ export async function resolveSaveTarget(
   return { kind: 'store', resolvedStore, seal: chooseEncoding(encoding, undefined), fileName: basename(destination) };
 }
 
+async function fetchStoreNames({ context, open }: CommandInput<ClusterAccessFlags>): Promise<string[]> {
+  using _ = new Progress(context.terminal, 'connecting to the cluster');
+  const { stores } = await askAnyAgent(await open(), storeApi.list.request(), context.signal);
+  return stores.map(({ name }) => name);
+}
+
+/** Refuses `STORE:NAME`, and a URL that lacks a slash, which would become plain local files. */
+async function assertIsNoMistypedStore(path: string, storeContext: CommandInput<ClusterAccessFlags>): Promise<void> {
+  const [, prefix] = /^([a-z][a-z0-9-]+):/.exec(path) ?? [];
+  if (prefix === undefined) return;
+  const isScheme = /^(s3|azure|gs|sftp|node|exec|file)$/.test(prefix);
+  // A time in a file's name has a colon too, and such a save needs no agent.
+  const storeNames = isScheme ? [] : await fetchStoreNames(storeContext).catch((): string[] => []);
+  if (!isScheme && !storeNames.includes(prefix)) return;
+  const meant = isScheme
+    ? `a URL begins with ${prefix}://`
+    : advise`to save to the store: $ kubectl etcd snapshot save ${prefix}`;
+  throw wrongUsage(
+    `${path} looks like a store, but would be a local file`,
+    advise`${meant}; to save to a file of that name: $ kubectl etcd snapshot save ${`./${path}`}`,
+  );
+}
+
 async function isStoreName(name: string, storeContext: CommandInput<ClusterAccessFlags>): Promise<boolean> {
-  using progress = new Progress(storeContext.context.terminal, 'connecting to the cluster');
-  const request = storeApi.list.request();
-  const { stores: definitions } = await askAnyAgent(await storeContext.open(), request, storeContext.context.signal);
-  const storeNames = definitions.map((store) => store.name);
-  progress.end();
+  const storeNames = await fetchStoreNames(storeContext);
   if (storeNames.includes(name)) return true;
   if (storeNames.length === 0 || (await isFolder(name))) return false;
   // A mistyped store would otherwise get no backup, and leave every Secret in the current folder.
