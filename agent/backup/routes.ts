@@ -30,6 +30,7 @@ export function backupRoutes(backups: BackupService): Routes {
   return [
     ...storeAndScheduleRoutes(backups),
     ...storeRoutes(backups),
+    ...comparisonRoutes(backups),
 
     route(backupApi.state, async ({ query: { checkTimeoutMs, runCount } }) => {
       if (checkTimeoutMs !== undefined) await backups.checks.refresh(backups.schedules, checkTimeoutMs);
@@ -53,15 +54,6 @@ export function backupRoutes(backups: BackupService): Routes {
       const schedules = schedule === undefined ? backups.schedules : [getScheduleByName(backups.schedules, schedule)];
       for (const schedule of schedules) await backups.checks.check(schedule, request.signal, ids);
       return { accepted: ids.filter((id) => isAnswered(backups.history.current, id)) };
-    }),
-
-    route(backupApi.compare, async (request) => ({
-      compared: await backups.comparer.compare(await request.json(), request.signal),
-    })),
-
-    route(backupApi.digest, async (request) => {
-      const { revision } = await request.json();
-      return await digestMember(await backups.dependencies.etcd.endpoint(), { node, revision }, request.signal);
     }),
 
     route(backupApi.etcdMachine, async (request) => {
@@ -142,4 +134,18 @@ async function deleteLeftoversAfterBackup(
     // The backup succeeded; the next run can remove the leftovers.
     backups.dependencies.log(`cannot sweep: ${error instanceof Error ? error.message : String(error)}`);
   }
+}
+
+function comparisonRoutes(backups: BackupService): Routes {
+  const { node } = backups;
+  return [
+    route(backupApi.compare, async (request) => ({
+      compared: await backups.comparer.compare(await request.json(), request.signal),
+    })),
+
+    route(backupApi.digest, async (request) => {
+      const { revision } = await request.json();
+      return await digestMember(await backups.dependencies.etcd.endpoint(), { node, revision }, request.signal);
+    }),
+  ];
 }
