@@ -96,6 +96,10 @@ export const backupScope = v.object({
 });
 export type BackupScope = v.InferOutput<typeof backupScope>;
 
+/** etcd's revision at every half second from `from` until just before `to`: see increment/marks.ts. */
+const revisionMarks = v.object({ from: utcTime, to: utcTime, steps: v.pipe(v.string(), v.regex(/^[\d,?]*$/)) });
+export type RevisionMarks = v.InferOutput<typeof revisionMarks>;
+
 const manifestFieldsSchema = v.object({
   format: v.picklist([manifestFormat, incrementalManifestFormat]),
   /** The hash of the whole file, including etcd's trailing checksum, so it matches the output of `sha256sum`. */
@@ -246,6 +250,8 @@ const manifestFieldsSchema = v.object({
        * increments may then be deleted.
        */
       merged: v.optional(v.boolean()),
+      /** Absent if this increment starts a new chain, and from older versions. */
+      marks: v.optional(revisionMarks),
     }),
   ),
   /**

@@ -15,7 +15,7 @@ import { snapshotTimestampMs } from '../../../core/data/snapshot/taken-at.ts';
 import type { Catalog, StoredBackupChainFile, StoredSnapshot, ClusterSelector } from './catalog.ts';
 import { onlyLiveLine, doubtAbout, whichLatestRefusal, type Caveat, type DoubtOptions } from './doubts.ts';
 import { withHiddenVersionsAdvice } from './hidden-versions.ts';
-import { createBackupChainLookup } from './links.ts';
+import { createBackupChainLookup, type BackupChainLookup } from './links.ts';
 import {
   brokenBackupsBetween,
   describeSkipped,
@@ -45,6 +45,8 @@ export interface LatestOptions {
    * Limits which backups can be chosen. The excluded backups are still used to determine which line of backups is live.
    */
   readonly filter?: (manifest: SnapshotManifest) => boolean;
+  /** Replaces the shortest chain of each increment, since a moment may need an earlier full snapshot. */
+  readonly linksOf?: BackupChainLookup;
   readonly trust: SignatureChecker;
 }
 
@@ -151,7 +153,7 @@ function rankSnapshots({ entries, storeName = 'STORE', storeUrl }: Catalog, opti
   const candidates = datedSnapshots.filter(
     ({ timeMs, manifest }) => timeMs <= beforeMs && options.filter?.(manifest) !== false,
   );
-  const linksOf = createBackupChainLookup(entries);
+  const { linksOf = createBackupChainLookup(entries) } = options;
   const whyChainUnusable = (candidate: Candidate) => {
     const links = linksOf(candidate);
     if ('why' in links) return links.why;

@@ -5,7 +5,11 @@ import { BackupChains, type ChainBreak } from '../../../core/data/snapshot/incre
 import { parseBackupFileName } from '../../../core/data/snapshot/store-names.ts';
 import type { Catalog, StoredBackupChainFile, StoredSnapshot } from './catalog.ts';
 
-export type BackupChainLookup = (file: StoredBackupChainFile) => readonly StoredBackupChainFile[] | ChainBreak;
+/** @param revision see `BackupChains.follow`. */
+export type BackupChainLookup = (
+  file: StoredBackupChainFile,
+  revision?: number,
+) => readonly StoredBackupChainFile[] | ChainBreak;
 
 /**
  * Indexes the backup chains of each store. Chains never span stores, and each node's directory counts as a separate
@@ -19,7 +23,7 @@ export function createBackupChainLookup(entries: Catalog['entries']): BackupChai
       return [store, new BackupChains(toChainFiles(storeEntries), unusableEntries)];
     }),
   );
-  return (file) => chains.get(file.store)?.follow(file) ?? [file];
+  return (file, revision) => chains.get(file.store)?.follow(file, revision) ?? [file];
 }
 
 /**

@@ -26,8 +26,8 @@ export class BackupChains<Entry extends NamedBackup> {
   readonly #entriesByName: ReadonlyMap<string, Entry>;
   readonly #fullSnapshots: readonly Entry[];
   readonly #unusableReasons: ReadonlyMap<string, string>;
-  /** Caches each increment's base snapshot, because the chains of a day's increments share nearly all their links. */
-  readonly #baseSnapshots = new Map<SnapshotManifest, Entry | undefined>();
+  /** Caches each increment's base snapshots, because the chains of a day's increments share nearly all their links. */
+  readonly #baseSnapshots = new Map<SnapshotManifest, readonly Entry[]>();
   readonly #divergenceTimes = new Map<Entry, number>();
 
   /**
@@ -54,12 +54,15 @@ export class BackupChains<Entry extends NamedBackup> {
     return 'why' in chainOrBreak ? chainOrBreak.why : chainOrBreak;
   }
 
-  /** Like `chainOf`, but also names the file at which the chain breaks. */
-  follow(entry: Entry): readonly Entry[] | ChainBreak {
+  /**
+   * Like `chainOf`, but also names the file at which the chain breaks.
+   * @param revision where the chain will be cut. A full snapshot from after that revision can't be its base.
+   */
+  follow(entry: Entry, revision = Infinity): readonly Entry[] | ChainBreak {
     const links = new Set([entry]);
     for (let oldestLink = entry; oldestLink.manifest.increment !== undefined;) {
       const { after, anew } = oldestLink.manifest.increment;
-      let predecessor = this.#baseOf(oldestLink.manifest);
+      let predecessor = this.#basesOf(oldestLink.manifest).find(({ manifest }) => manifest.revision <= revision);
       if (predecessor === undefined) {
         if (after === undefined) {
           const why = `there is no full snapshot to begin with${anew === undefined ? '' : `: ${anew}`}`;
@@ -87,11 +90,12 @@ export class BackupChains<Entry extends NamedBackup> {
   }
 
   /**
-   * Finds a full snapshot that the increment can be applied to. Prefers a snapshot encrypted to the same keys as the
-   * increment. Other keys are accepted too, because earlier releases wrote chains that need two keys.
+   * Finds the full snapshots that the increment can be applied to. Those encrypted to the same keys as the increment
+   * come first. Other keys are accepted too, because earlier releases wrote chains that need two keys.
    */
-  #baseOf(increment: SnapshotManifest): Entry | undefined {
-    if (this.#baseSnapshots.has(increment)) return this.#baseSnapshots.get(increment);
+  #basesOf(increment: SnapshotManifest): readonly Entry[] {
+    const cachedBases = this.#baseSnapshots.get(increment);
+    if (cachedBases !== undefined) return cachedBases;
     const predecessorRef = increment.increment?.after;
     const namedManifest = this.#entriesByName.get(predecessorRef?.name ?? '')?.manifest;
     const previousManifest = namedManifest?.sha256 === predecessorRef?.sha256 ? namedManifest : undefined;
@@ -107,11 +111,11 @@ export class BackupChains<Entry extends NamedBackup> {
         sharesHistory(fullSnapshot.manifest) &&
         timeMsOf(increment) < this.#divergedAtMs(fullSnapshot),
     );
-    const base =
-      candidates.find(({ manifest }) => isEncryptedToRecipients(manifest, increment.stored?.encryptTo)) ??
-      candidates[0];
-    this.#baseSnapshots.set(increment, base);
-    return base;
+    const hasOtherKeys = ({ manifest }: Entry) =>
+      Number(!isEncryptedToRecipients(manifest, increment.stored?.encryptTo));
+    const bases = candidates.toSorted((a, b) => hasOtherKeys(a) - hasOtherKeys(b));
+    this.#baseSnapshots.set(increment, bases);
+    return bases;
   }
 
   /**
