@@ -262,7 +262,8 @@ export const ageIdentityFlag = {
 } as const;
 
 export const sourceStoreFlag = {
-  '--store <store>': 'Store that holds the snapshot: its name or URL; default: for latest, the only one',
+  '--store <store>':
+    'Store that holds the snapshot: its name or URL; default: the one that has it, or for latest the only one',
 } as const;
 
 export const allowUnsignedFlag = {

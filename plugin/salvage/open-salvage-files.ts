@@ -11,13 +11,14 @@ import type { Progress } from '../report/progress.ts';
 import { findOnlyBackup } from '../snapshot-source/choose/from-path.ts';
 import type { DecryptionKeyFlags } from '../snapshot-source/flags.ts';
 import { loadDecryptionKeys } from '../snapshot-source/identities.ts';
+import { resolveLocalSnapshot } from '../snapshot-source/local-snapshot.ts';
 import { resolveSnapshotInput } from '../snapshot-files/find-input.ts';
 import { isLocked } from '../snapshot-files/live-database.ts';
 import { openNodeSnapshotStream } from '../snapshot-files/node-input.ts';
 import { needsUnpacking } from '../snapshot-files/open-input.ts';
 import { salvageProgressReporter } from '../snapshot-files/salvaged.ts';
 import { unpackSalvageFiles } from '../snapshot-files/unpack-salvage-files.ts';
-import { parseNodeLocation } from '../stores/location.ts';
+import { parseNodeLocation, parseSnapshotLocation } from '../stores/location.ts';
 import type { StoreContext } from '../stores/store-connections.ts';
 
 export interface SalvageContext extends StoreContext {
@@ -37,6 +38,12 @@ export async function openLocalSalvageFiles(source: string, salvageContext: Salv
       ...salvageContext,
       identities: await loadDecryptionKeys(flags.identity, context),
     });
+  }
+  if (parseSnapshotLocation(source, undefined).kind === 'stored') {
+    const { file, title } = resources.use(
+      await resolveLocalSnapshot(source, { flags, storeContext: salvageContext, progress: salvageContext.progress }),
+    );
+    return { name: title, database: resources.use(await openFile(file)), log: undefined };
   }
   const memberDirectory = await findMemberDirectory(source);
   if (memberDirectory === undefined) {

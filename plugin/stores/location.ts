@@ -1,4 +1,5 @@
-/** Parses STORE and SNAPSHOT arguments. Pure. */
+/** Parses STORE and SNAPSHOT arguments. */
+import { existsSync } from 'node:fs';
 import { basename, dirname, isAbsolute, sep } from 'node:path';
 import { advise, wrongUsageFailure, type Failure } from '../../core/base/errors/failure.ts';
 import { parseBackupFileName } from '../../core/data/snapshot/store-names.ts';
@@ -6,11 +7,15 @@ import { isUrl, validateStoreName } from '../../core/backups/store/store-name.ts
 import { parseDuration } from '../../core/base/time/time-flag.ts';
 import { splitEntry } from '../../core/backups/unpack/entry-name.ts';
 
-/** A store, given by name or URL. `only` means that none was given, so exactly one must be defined. */
+/**
+ * A store, given by name or URL. If none was given, it is the `only` one that is defined, or whichever is `holding` the
+ * named backup.
+ */
 export type StoreLocation =
   | { readonly kind: 'name'; readonly name: string }
   | { readonly kind: 'url'; readonly url: string }
-  | { readonly kind: 'only' };
+  | { readonly kind: 'only' }
+  | { readonly kind: 'holding'; readonly backupName: string };
 
 /** A file or a data directory on one node. */
 export interface NodeLocation {
@@ -25,8 +30,11 @@ export type SnapshotLocation =
   | NodeLocation
   | { readonly kind: 'stored'; readonly storeLocation: StoreLocation; readonly name: string; readonly entry?: string };
 
-/** Users paste names from `snapshot list`, but without `--store` a name is taken as a local file. */
-export const storeFlagAdvice = advise`if the backup is in a store, add --store NAME; list the stores: $ kubectl etcd store list`;
+/** Removes the `snapshot/` that `snapshot list -o name` prints, unless the text is a path on this machine. */
+export function withoutKindPrefix(text: string): string {
+  const [, name] = /^snapshot\/([^/]+)$/.exec(text) ?? [];
+  return name === undefined || parseBackupFileName(name) === undefined || existsSync(text) ? text : name;
+}
 
 /** Whether the argument has a slash or, on Windows, a backslash. */
 export function hasPathSeparator(text: string): boolean {
@@ -46,10 +54,12 @@ export function parseStoreLocation(storeRef: string | undefined): StoreLocation 
 
 /**
  * Parses the SNAPSHOT argument. With `--store`, the argument is a snapshot name or `latest`. Otherwise it is a store
- * URL followed by a snapshot name or `latest`, a node://NODE/PATH URL, or a local file.
+ * URL followed by a snapshot name or `latest`, a node://NODE/PATH URL, or a local file. The name of one of our backups
+ * refers to the cluster's stores, unless the current folder has such a file.
  * @throws {Failure} `bad-snapshot-name`, exit code 2.
  */
-export function parseSnapshotLocation(snapshotRef: string, store: string | undefined): SnapshotLocation {
+export function parseSnapshotLocation(argument: string, store: string | undefined): SnapshotLocation {
+  const snapshotRef = withoutKindPrefix(argument);
   const { file, entry } = splitEntry(snapshotRef);
   if (entry !== undefined) {
     const archive = parseSnapshotLocation(file, store);
@@ -76,8 +86,12 @@ export function parseSnapshotLocation(snapshotRef: string, store: string | undef
   if (snapshotRef === 'latest' || parseLatestSelector(snapshotRef) !== undefined) {
     return { kind: 'stored', storeLocation: { kind: 'only' }, name: snapshotRef };
   }
+  const backupKind = parseBackupFileName(basename(snapshotRef))?.kind;
+  if (backupKind !== undefined && !hasPathSeparator(snapshotRef) && !existsSync(snapshotRef)) {
+    return { kind: 'stored', storeLocation: { kind: 'holding', backupName: snapshotRef }, name: snapshotRef };
+  }
   // An increment is of no use without the earlier backups beside it, so read its folder as a store.
-  if (parseBackupFileName(basename(snapshotRef))?.kind === 'inc') {
+  if (backupKind === 'inc') {
     const folder = dirname(snapshotRef);
     const url = isAbsolute(folder) || folder.startsWith('.') ? folder : `./${folder}`;
     return { kind: 'stored', storeLocation: { kind: 'url', url }, name: basename(snapshotRef) };

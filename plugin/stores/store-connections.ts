@@ -1,7 +1,8 @@
 import type { StoreReference } from '../../core/backups/store-messages.ts';
 import { Deadline } from '../../core/base/time/deadline.ts';
-import { advise, exitCode, Failure, wrongUsageFailure } from '../../core/base/errors/failure.ts';
+import { advise, catchFailure, exitCode, Failure, wrongUsageFailure } from '../../core/base/errors/failure.ts';
 import { iterateSnapshots } from '../../core/backups/catalog.ts';
+import { manifestPath } from '../../core/data/snapshot/manifest.ts';
 import { filesOfSnapshot } from '../../core/data/snapshot/store-names.ts';
 import { readCaBundle } from '../../core/backups/store/credentials/ca-bundle.ts';
 import type { StoreConnectionConfig, StoreDefinition } from '../../core/backups/store/definition.ts';
@@ -41,7 +42,7 @@ export interface ResolvedStore {
 /**
  * Looks up the store that the user named.
  * @param howToName how the command takes a store, for the advice if none was given.
- * @throws {Failure} `unknown-store`; the errors of loadKnownStores and parseStoreUrl.
+ * @throws {Failure} `unknown-store`, `snapshot-not-found`; the errors of loadKnownStores and parseStoreUrl.
  */
 export async function findStore(
   location: StoreLocation,
@@ -56,6 +57,7 @@ export async function findStore(
     const usesLocalCredentials = await hasLocalCredentials(config, storeContext.context.environment);
     return { title, definition: undefined, config, reference, usesLocalCredentials };
   }
+  if (location.kind === 'holding') return await findStoreHolding(location.backupName, storeContext);
   const { stores, fallback } = await loadKnownStores(storeContext);
   if (location.kind === 'only') return toResolvedStore(requireSingleStore(stores, howToName));
   if (fallback !== undefined) {
@@ -71,6 +73,46 @@ export async function findStore(
     why: stores.length === 0 ? 'no store is defined' : `defined: ${stores.map(({ name }) => name).join(', ')}`,
     next: advise`$ kubectl etcd store add ${location.name} URL; if you meant a local directory, use ./${location.name}`,
   });
+}
+
+/**
+ * The first of the cluster's stores that has the backup. A backup has the same name in every store that it was copied
+ * to, so it doesn't matter which one is used. A store that can't be read doesn't hide the others.
+ */
+async function findStoreHolding(backupName: string, storeContext: StoreContext): Promise<ResolvedStore> {
+  const { signal } = storeContext.context;
+  const known = await catchFailure(loadKnownStores(storeContext));
+  const stores = known instanceof Failure ? [] : known.stores.map(toResolvedStore);
+  const misses = ['there is no such file in the current folder'];
+  if (known instanceof Failure) misses.push(`the cluster's stores are unknown: ${known.what}`);
+  // With one store, skip the search: the caller reports a missing backup, and knows more about the reason.
+  if (stores.length === 1 && stores[0] !== undefined) return stores[0];
+  for (const store of stores) {
+    const isThere = await catchFailure(holdsBackup(store, backupName, storeContext));
+    if (isThere === true) return store;
+    misses.push(`store ${store.title}: ${isThere === false ? 'it is not there' : isThere.what}`);
+  }
+  signal.throwIfAborted();
+  throw new Failure({
+    reason: 'snapshot-not-found',
+    what: `cannot find ${backupName}`,
+    why: misses.join('\n'),
+    next: 'give the path or URL of its folder before the name, as in s3://BUCKET/PREFIX/NAME',
+  });
+}
+
+/** @throws {Failure} if the backup wasn't found, but a part of the store couldn't be read. */
+async function holdsBackup(store: ResolvedStore, backupName: string, storeContext: StoreContext): Promise<boolean> {
+  await using connections = await connectToStore(store, storeContext);
+  const readManifest = async (connection: StoreConnection) => {
+    for await (const chunk of connection.read(manifestPath(backupName), storeContext.context.signal)) {
+      if (chunk.length > 0) break;
+    }
+  };
+  const results = await Promise.all(connections.all.map((connection) => catchFailure(readManifest(connection))));
+  if (results.includes(undefined)) return true;
+  for (const result of results) if (result instanceof Failure && result.reason !== 'store-file-missing') throw result;
+  return false;
 }
 
 export function toResolvedStore(definition: StoreDefinition): ResolvedStore {

@@ -4,7 +4,7 @@ import { wrongUsageFailure } from '../../../core/base/errors/failure.ts';
 import { bundleSuffix, parseBackupFileName } from '../../../core/data/snapshot/store-names.ts';
 import { isUrl, storeNamePattern } from '../../../core/backups/store/store-name.ts';
 import { splitEntry } from '../../../core/backups/unpack/entry-name.ts';
-import { parseLatestSelector, parseNodeLocation } from '../../stores/location.ts';
+import { parseLatestSelector, parseNodeLocation, parseSnapshotLocation } from '../../stores/location.ts';
 
 /**
  * Name endings by which we guess that a URL points to a snapshot rather than a store. k3s, RKE2 and Gardener end their
@@ -22,6 +22,8 @@ export function parseFromFlag(source: string): { readonly snapshotRef: string; r
   const fileName = file.slice(file.lastIndexOf('/') + 1);
   const stats = isUrl(source) ? undefined : statSync(file, { throwIfNoEntry: false });
   if (!isUrl(source) && stats === undefined && !storeNamePattern.test(source)) {
+    const location = parseSnapshotLocation(source, undefined);
+    if (location.kind === 'stored' && location.storeLocation.kind === 'holding') return { snapshotRef: source };
     throw wrongUsageFailure({
       reason: 'wrong-usage',
       what: `there is no ${source}`,

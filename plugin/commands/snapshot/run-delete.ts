@@ -19,7 +19,7 @@ import { buildSnapshotListRows } from '../../stores/catalog/list-rows.ts';
 import { renderSnapshotList } from '../../stores/catalog/snapshot-list.ts';
 import { readCatalog, tryGetClusterHistory } from '../../stores/catalog/stored-snapshot.ts';
 import { createSignatureChecker } from '../../stores/catalog/trust.ts';
-import { hasPathSeparator, parseStoreLocation, type StoreLocation } from '../../stores/location.ts';
+import { hasPathSeparator, parseStoreLocation, withoutKindPrefix, type StoreLocation } from '../../stores/location.ts';
 import { findStore, connectToStore } from '../../stores/store-connections.ts';
 
 /** `snapshot delete`: deletes snapshots by name after confirmation, and protects the newest verified one. */
@@ -30,7 +30,7 @@ export async function runSnapshotDelete(
   },
 ): Promise<ExitCode> {
   const { flags, context } = options;
-  const { location, names } = parseStoreAndSnapshotNames(options.operands);
+  const { location, names } = parseStoreAndSnapshotNames(options.operands.map(withoutKindPrefix));
   const { terminal, signal } = context;
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
   const storeContext = { flags, context, open: once(options.open) };

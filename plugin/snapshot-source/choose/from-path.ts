@@ -1,7 +1,7 @@
 /** Opens whatever is at a path on this machine: a file, an archive, a data directory or a folder of backups. */
 import { readdir, stat } from 'node:fs/promises';
 import { basename, dirname, join, resolve } from 'node:path';
-import { advise, Failure, refusalFailure } from '../../../core/base/errors/failure.ts';
+import { advise, refusalFailure } from '../../../core/base/errors/failure.ts';
 import { isFolderAt } from '../../../core/base/files/file-kind.ts';
 import { quotedCommand, userCommand } from '../../../core/base/text/shell.ts';
 import { manifestPath, readManifest, type SnapshotManifest } from '../../../core/data/snapshot/manifest.ts';
@@ -15,7 +15,6 @@ import {
   lastRevisionOfDelta,
 } from '../../../core/backups/survey/names.ts';
 import { checkFileSignature, createSignatureChecker, enforceMissingManifest } from '../../stores/catalog/trust.ts';
-import { hasPathSeparator, storeFlagAdvice } from '../../stores/location.ts';
 import { resolveSnapshotInput } from '../../snapshot-files/find-input.ts';
 import { openSnapshotInput } from '../../snapshot-files/open-input.ts';
 import type { LocalSnapshot, SnapshotOpenOptions } from '../open-options.ts';
@@ -28,10 +27,6 @@ export async function openPath(snapshotRef: string, openOptions: SnapshotOpenOpt
   if (input.kind === 'stream') return await openSnapshotInput(input, openOptions);
   const { file, entry } = input;
   const stats = await stat(file).catch(() => undefined);
-  if (stats === undefined && !hasPathSeparator(file) && isOwnFileName(file)) {
-    const [what, why] = [`cannot read ${file}`, 'no such file in the current folder'];
-    throw new Failure({ reason: 'snapshot-not-found', what, why, next: storeFlagAdvice });
-  }
   if (stats?.isDirectory() === true) return await openFolder(file, openOptions);
   if (stats?.isFile() !== true) return await openOneFile(file, undefined, openOptions);
   refuseDelta(file, userCommand`${dirname(file)}`);

@@ -5,7 +5,7 @@ import { historyOf } from '../../../core/data/snapshot/lineage.ts';
 import { manifestPath, parseManifest, type SnapshotManifest } from '../../../core/data/snapshot/manifest.ts';
 import { askEachAgent } from '../../connect/agent/ask-agents.ts';
 import type { Terminal } from '../../report/terminal.ts';
-import { parseLatestSelector, storeFlagAdvice } from '../location.ts';
+import { parseLatestSelector } from '../location.ts';
 import type { StoreConnections, StoreContext } from '../store-connections.ts';
 import type { StoreConnection } from '../store-connection.ts';
 import type { Catalog, StoredSnapshot, ClusterSelector } from './catalog.ts';
@@ -162,11 +162,10 @@ export async function findStoredSnapshot(
   for (const failure of manifests) if (failure instanceof Failure) throw failure;
   const url = stores.all[0]?.url;
   const listAdvice = advise`list the snapshots: $ kubectl etcd snapshot list ${stores.name ?? 'STORE'}`;
-  const isCurrentFolder = !stores.isDefined && url === `file://${process.cwd()}`;
   throw refusalFailure({
     reason: 'snapshot-missing',
     what: `${name} is not in ${url ?? 'the store'}`,
-    next: isCurrentFolder ? storeFlagAdvice : withHiddenVersionsAdvice(listAdvice, url),
+    next: withHiddenVersionsAdvice(listAdvice, url),
   });
 }
 

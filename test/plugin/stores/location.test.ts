@@ -33,6 +33,8 @@ test.each([
 });
 
 const bucket = 'storeLocation:{kind:url,url:s3://b}';
+const name = 'prod-20261121T101502Z.db.zst.age';
+const inAnyStore = `{kind:stored,storeLocation:{kind:holding,backupName:${name}},name:${name}}`;
 
 describe('SNAPSHOT', () => {
   test.each<[given: string, store: string | undefined, expected: string]>([
@@ -43,6 +45,11 @@ describe('SNAPSHOT', () => {
       undefined,
       '{kind:stored,storeLocation:{kind:url,url:./b},name:prod-20261121T101502Z.inc.zst}',
     ],
+    [name, undefined, inAnyStore],
+    [`snapshot/${name}`, undefined, inAnyStore],
+    [`snapshot/${name}`, 's3://b', `{kind:stored,${bucket},name:${name}}`],
+    [`./${name}`, undefined, `{kind:file,file:./${name}}`],
+    ['snapshot/prod.db', undefined, '{kind:file,file:snapshot/prod.db}'],
     ['s3://b/prod.db', undefined, `{kind:stored,${bucket},name:prod.db}`],
     ['s3://b/latest', undefined, `{kind:stored,${bucket},name:latest}`],
     ['node:///d/prod.db', undefined, '{kind:stored,storeLocation:{kind:url,url:node:///d},name:prod.db}'],
