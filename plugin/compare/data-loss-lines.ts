@@ -143,8 +143,8 @@ function labeledLine(label: Exclude<keyof typeof labels, 'permissions'>, text: s
 }
 
 /** Names the objects in one line, the important ones first. */
-export function describeKeys(keys: KeyDiffSummary): string {
-  return toSingleLine(describeDifference(keys).join(', ') || 'nothing');
+export function describeKeys(keys: KeyDiffSummary, grouping?: 'wholeNamespaces'): string {
+  return toSingleLine(describeDifference(keys, grouping).join(', ') || 'nothing');
 }
 
 function describeDifference(difference: KeyDiffSummary, grouping?: 'wholeNamespaces'): string[] {

@@ -27,6 +27,8 @@ export interface CompareOptions extends Omit<SnapshotFile, 'file'> {
   /** The UID of the running cluster's kube-system namespace, if known. */
   readonly clusterUid?: string | undefined;
   readonly etcdPrefix?: string | undefined;
+  /** Selects the differences to report. It is called for every key. */
+  readonly includes?: ((key: string) => boolean) | undefined;
   /** The cache for indexes of large snapshots (read-flags.ts). Without it, no index is used. */
   readonly indexDirectory?: string | undefined;
   /** Progress of reading the snapshot. */

@@ -6,7 +6,7 @@ import { describe, expect, jest, test } from '@jest/globals';
 import { execFileSync } from 'node:child_process';
 import { mkdirSync, readFileSync, renameSync, rmSync, statSync, utimesSync, writeFileSync } from 'node:fs';
 import { randomBytes } from 'node:crypto';
-import { join } from 'node:path';
+import { basename, join } from 'node:path';
 import { gzipSync } from 'node:zlib';
 import { generateIdentity, identityToRecipient } from 'age-encryption';
 import type { NetworkAccessFile } from '../../plugin/connect/agent/access-file.ts';
@@ -318,6 +318,17 @@ describe('snapshots in stores, in sequence', () => {
     const opened = await plugin(['snapshot', 'verify', 'latest', '--identity', 'key.txt']);
     expect(opened).toMatchObject({ code: 0 });
     expect(opened.stderr).toContain('through the agent of n');
+
+    // A listed name needs no --store, however many stores there are.
+    const listedName = (await plugin(['snapshot', 'list', '-o', 'name'])).stdout.trim();
+    expectCode(await plugin(['snapshot', 'verify', listedName, '--identity', 'key.txt']), 0);
+    mkdirSync(join(work, 'empty'));
+    expectCode(await plugin(['store', 'add', 'empty', `node://${work}/empty`, '--no-encryption']), 0);
+    const compared = await plugin(['snapshot', 'diff', basename(listedName), listedName, '--identity', 'key.txt']);
+    expect(expectCode(compared, 0).stdout).toContain('Changed:   nothing');
+    const { stderr: missing } = expectCode(await plugin(['snapshot', 'status', 'local-20200101T000000Z.db']), 1);
+    expect(missing).toMatch(/store empty: it is not there\n +store nas: it is not there/);
+    expectCode(await plugin(['store', 'remove', 'empty', '--yes', '--cluster-name', 'local']), 0);
 
     const inIt = ['latest', '--store', 'nas', '--identity', 'key.txt'];
     expect((await plugin(['snapshot', 'keys', ...inIt])).stdout).toContain('/registry/things/19\n');

@@ -6,14 +6,14 @@ import { execFileSync } from 'node:child_process';
 import { once } from 'node:events';
 import { readFileSync, renameSync } from 'node:fs';
 import { connect, createServer, type Socket } from 'node:net';
-import { join } from 'node:path';
+import { join, resolve } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 import { openLiveKeyStream } from '../../core/cluster/etcd/live-keys.ts';
 import type { Routes } from '../../core/api/server/route.ts';
 import { agentRoutes } from '../../agent/inspect/agent-routes.ts';
 import { createAgentServer } from '../../agent/http/server.ts';
 import type { LocalEtcdAccessor } from '../../agent/setups/local-etcd.ts';
-import type { DataLossDocument } from '../../core/data/compare/compare-snapshot.ts';
+import type { DataLossDocument, LiveComparison } from '../../core/data/compare/compare-snapshot.ts';
 import { agentApi } from '../../core/api/routes/agent.ts';
 import { compareSnapshotWithLiveEtcd } from '../../plugin/compare/data-loss.ts';
 import { RemoteSession, type AgentSession } from '../../plugin/connect/agent/agent-session.ts';
@@ -136,7 +136,7 @@ describeEach(etcdVersions, ['3.5'])('etcd %s', (version) => {
       expect(stdout).toMatch(/^Wrote \/by-hand at revision \d+\. To undo it: kubectl etcd del \/by-hand\n$/);
       const deleted = await plugin('del', '/by-hand', ...yes);
       const [, file = ''] = /--file (\S+)\n$/.exec(deleted.stdout) ?? [];
-      expect(readFileSync(join(work, file), 'utf8')).toBe('one');
+      expect(readFileSync(resolve(work, file), 'utf8')).toBe('one');
       expect(await plugin('del', 'secret', 'tls', '-n', 'shop')).toMatchObject({ code: 5, stdout: '' });
       expect(etcdctl(member, 'get', '/by-hand')).toBe('');
     }, 60_000);
@@ -171,6 +171,29 @@ describeEach(etcdVersions, ['3.5'])('etcd %s', (version) => {
         'lost           deployments   shop        1         cart',
         'lost           configmaps    shop        3         c0000, c0001, c0002',
       ]);
+    });
+
+    test('filters by kind and namespace, and lists every object with -o wide', async () => {
+      expect((await diff('--kind', 'deploy,cm', '-n', 'shop')).document).toMatchObject({
+        lost: { keys: 4 },
+        broughtBack: { keys: 0 },
+        setBack: { keys: 0 },
+      });
+      const { stdout, stderr } = expectCode(await plugin('snapshot', 'diff', 's.db', '-o', 'wide'), 0);
+      expect(stdout.trimEnd().split('\n')).toHaveLength(1 + 18 + 62 + 1);
+      expect(stdout).toMatch(/^set back +secrets +shop +tls +value: changed \(\d+ -> \d+ bytes\)$/m);
+      expect(stderr).toContain('Not shown: 412 changes to events and leases');
+      expect(await plugin('snapshot', 'diff', 's.db', '-n', 'shpo')).toMatchObject({ code: 1, stdout: '' });
+    });
+
+    test('two snapshots differ as the first differs from the running etcd', async () => {
+      expectCode(await plugin('snapshot', 'save', 'later.db'), 0);
+      const { lost, broughtBack, setBack } = (await diff()).document as LiveComparison;
+      expect((await diff('later.db')).document).toMatchObject({
+        created: lost,
+        deleted: broughtBack,
+        changed: setBack,
+      });
     });
 
     test('gives the right exit codes for a missing file and an unknown node', async () => {

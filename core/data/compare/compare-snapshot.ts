@@ -49,6 +49,8 @@ interface CompareOptions {
   readonly openLive: () => Promise<LiveKeyListing>;
   readonly clusterUid?: string | undefined;
   readonly etcdPrefix?: string | undefined;
+  /** Selects the differences to report. It is called for every key. */
+  readonly includes?: ((key: string) => boolean) | undefined;
   readonly signal: AbortSignal;
 }
 
@@ -65,7 +67,7 @@ const maxAttempts = 3;
 
 /** @returns a document with `live: null` and the reason if etcd is unreadable. @throws the errors of `keys`. */
 export async function compareSnapshot(options: CompareOptions): Promise<DataLossDocument> {
-  const { file, revision, manifest, node, clusterUid, etcdPrefix, signal } = options;
+  const { file, revision, manifest, node, clusterUid, etcdPrefix, includes, signal } = options;
   for (let attempt = 1; ; attempt += 1) {
     const liveKeys = new LiveKeys(options);
     try {
@@ -74,6 +76,7 @@ export async function compareSnapshot(options: CompareOptions): Promise<DataLoss
         snapshot: options.keys(),
         snapshotRevision: revision,
         etcdPrefix,
+        includes,
       });
       return buildLiveComparison({ file, revision, comparison, live: liveKeys.source, manifest, clusterUid });
     } catch (error) {
@@ -161,8 +164,7 @@ export interface KeyComparison {
 }
 
 /**
- * Merge-joins the sorted keys of a running etcd and a snapshot, holding one key from each in memory. Reads from the
- * snapshot first, since that may start with a long scan.
+ * Compares the sorted keys of a running etcd and a snapshot by their revisions.
  * @throws either source's error.
  */
 export async function compareKeys(options: {
@@ -171,33 +173,27 @@ export async function compareKeys(options: {
   /** The last revision of the snapshot's history, compacted or not. */
   readonly snapshotRevision: number;
   readonly etcdPrefix?: string | undefined;
+  readonly includes?: CompareOptions['includes'];
 }): Promise<KeyComparison> {
-  const { etcdPrefix } = options;
+  const { etcdPrefix, includes } = options;
   const createCounter = () => new KeyDiffCounter(omitUndefined({ etcdPrefix }));
   const [onlyLive, onlySnapshot, changed] = [createCounter(), createCounter(), createCounter()];
   const historyCheck = new SharedHistoryCheck(options.snapshotRevision);
   const counts = { live: 0, snapshot: 0, both: 0 };
-  await using snapshotIterator = withoutEmptyKey(options.snapshot);
-  await using liveIterator = withoutEmptyKey(options.live);
-
-  let snapshotKey = (await snapshotIterator.next()).value;
-  let liveKey = (await liveIterator.next()).value;
-  for (;;) {
-    if (snapshotKey !== undefined && (liveKey === undefined || snapshotKey.key < liveKey.key)) {
+  for await (const { key, first: snapshotKey, second: liveKey } of joinKeys(options.snapshot, options.live)) {
+    const isIncluded = includes?.(key) ?? true;
+    if (liveKey === undefined) {
       counts.snapshot += 1;
-      onlySnapshot.add(snapshotKey.key);
-      snapshotKey = (await snapshotIterator.next()).value;
-    } else if (liveKey !== undefined && (snapshotKey === undefined || liveKey.key < snapshotKey.key)) {
+      if (isIncluded) onlySnapshot.add(key);
+    } else if (snapshotKey === undefined) {
       counts.live += 1;
-      onlyLive.add(liveKey.key);
+      if (isIncluded) onlyLive.add(key);
       historyCheck.recordLiveOnly(liveKey);
-      liveKey = (await liveIterator.next()).value;
-    } else if (liveKey !== undefined && snapshotKey !== undefined) {
+    } else {
       counts.both += 1;
       historyCheck.recordShared(liveKey, snapshotKey);
-      if (liveKey.modRevision !== snapshotKey.modRevision) changed.add(liveKey.key);
-      [snapshotKey, liveKey] = [(await snapshotIterator.next()).value, (await liveIterator.next()).value];
-    } else break;
+      if (isIncluded && liveKey.modRevision !== snapshotKey.modRevision) changed.add(key);
+    }
   }
   return {
     liveKeys: counts.live + counts.both,
@@ -210,8 +206,43 @@ export async function compareKeys(options: {
   };
 }
 
+/** A key, and its state in each of two listings that has it. */
+export interface KeyPair<First, Second> {
+  readonly key: string;
+  readonly first: First | undefined;
+  readonly second: Second | undefined;
+}
+
+/**
+ * Merge-joins two ascending listings, holding one key from each in memory. Starts the second listing only when the
+ * first has yielded a key, since a snapshot may begin with a long scan.
+ */
+export async function* joinKeys<First extends KeyState, Second extends KeyState>(
+  firstKeys: AsyncIterable<First>,
+  secondKeys: AsyncIterable<Second>,
+): AsyncGenerator<KeyPair<First, Second>, void, undefined> {
+  await using firstIterator = withoutEmptyKey(firstKeys);
+  await using secondIterator = withoutEmptyKey(secondKeys);
+  let first = (await firstIterator.next()).value;
+  let second = (await secondIterator.next()).value;
+  for (;;) {
+    const key = first !== undefined && (second === undefined || first.key < second.key) ? first.key : second?.key;
+    if (key === undefined) return;
+    const pair = {
+      key,
+      first: first?.key === key ? first : undefined,
+      second: second?.key === key ? second : undefined,
+    };
+    yield pair;
+    if (pair.first !== undefined) first = (await firstIterator.next()).value;
+    if (pair.second !== undefined) second = (await secondIterator.next()).value;
+  }
+}
+
 /** Skips the empty key. etcdutl writes that key when it restores with a bumped revision, but no client can read it. */
-async function* withoutEmptyKey(keys: AsyncIterable<KeyState>): AsyncGenerator<KeyState, undefined, undefined> {
+async function* withoutEmptyKey<Key extends KeyState>(
+  keys: AsyncIterable<Key>,
+): AsyncGenerator<Key, undefined, undefined> {
   for await (const state of keys) if (state.key !== '') yield state;
 }
 

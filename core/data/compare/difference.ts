@@ -104,8 +104,8 @@ export class KeyDiffCounter {
       return namespace === undefined ? undefined : this.#getOrCreateGroup({ ...parsedKey, namespace: undefined });
     }
     const group: Group = {
-      resource: decodeUtf8(resource),
-      ...(namespace === undefined ? {} : { namespace: decodeUtf8(namespace) }),
+      resource: displayName(resource),
+      ...(namespace === undefined ? {} : { namespace: displayName(namespace) }),
       keys: 0,
       examples: [],
     };
@@ -121,7 +121,7 @@ function purposeOfSecret({ namespace, name }: ParsedObjectKey): keyof NonNullabl
 }
 
 function addName(names: string[], name: string): void {
-  if (names.length < maxNames) names.push(decodeUtf8(name));
+  if (names.length < maxNames) names.push(displayName(name));
 }
 
 function emptyCount(): Count {
@@ -130,7 +130,7 @@ function emptyCount(): Count {
 
 function addToCount(counter: Count, name: string): void {
   counter.keys += 1;
-  if (counter.examples.length < maxExamples) counter.examples.push(decodeUtf8(name));
+  if (counter.examples.length < maxExamples) counter.examples.push(displayName(name));
 }
 
 /** Longer than any name that Kubernetes allows. etcd allows keys of over a megabyte. */
@@ -138,7 +138,7 @@ const maxNameBytes = 400;
 const shownBytesOfLongName = 80;
 
 /** Names are normally ASCII; other bytes are shown as UTF-8. A huge name is cut, and says so. */
-function decodeUtf8(bytes: string): string {
+export function displayName(bytes: string): string {
   if (bytes.length <= maxNameBytes) return Buffer.from(bytes, 'latin1').toString('utf8');
-  return `${decodeUtf8(bytes.slice(0, shownBytesOfLongName))}... (${bytes.length} bytes)`;
+  return `${displayName(bytes.slice(0, shownBytesOfLongName))}... (${bytes.length} bytes)`;
 }

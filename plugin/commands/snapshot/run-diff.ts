@@ -1,149 +1,258 @@
-import type { LiveComparison } from '../../../core/data/compare/compare-snapshot.ts';
-import type { KeyDiffSummary, KeyDiffGroup } from '../../../core/data/compare/difference.ts';
-import { exitCode, type ExitCode } from '../../../core/base/errors/failure.ts';
+import { lastSnapshotRevision, type LiveComparison } from '../../../core/data/compare/compare-snapshot.ts';
+import { displayName, KeyDiffCounter } from '../../../core/data/compare/difference.ts';
+import { catchFailure, exitCode, Failure, wrongUsage, type ExitCode } from '../../../core/base/errors/failure.ts';
+import { omitUndefined } from '../../../core/base/encoding/defined.ts';
 import { openFile } from '../../../core/base/files/source.ts';
-import { importanceRankOf, isUnimportantResource } from '../../../core/data/kubernetes/importance.ts';
+import { openDatabase } from '../../../core/data/database/open-database.ts';
+import { summarizeDatabase } from '../../../core/data/database/summary.ts';
+import { parseEncryptedValueHeader } from '../../../core/data/kubernetes/encryption.ts';
+import { isEventOrLease, parseObjectKey } from '../../../core/data/kubernetes/key-name.ts';
 import { once } from '../../../core/base/async/once.ts';
 import { failureFromRecord } from '../../../core/base/protocol/failure-record.ts';
-import { resolveSnapshotSourceNode } from '../../cluster/choose-member.ts';
-import { dataLossLines } from '../../compare/data-loss-lines.ts';
+import { openMemberSession, resolveSnapshotSourceNode } from '../../cluster/choose-member.ts';
+import { changedKeys, KeyFilter, snapshotKeySource, type KeyChange } from '../../compare/changed-keys.ts';
+import { dataLossLines, describeKeys } from '../../compare/data-loss-lines.ts';
 import { compareSnapshotWithLiveEtcd } from '../../compare/data-loss.ts';
+import { differenceTable } from '../../compare/difference-table.ts';
+import type { AgentSession } from '../../connect/agent/agent-session.ts';
 import { openSession } from '../../connect/agent/connection.ts';
-import type { CommandContext, CommandInput } from '../../connect/context.ts';
-import { warnIfReadMayBeStale } from '../../keys/live-keys.ts';
-import { glyphs } from '../../report/glyphs.ts';
+import type { CommandInput } from '../../connect/context.ts';
+import { LiveKeyReader, warnIfReadMayBeStale } from '../../keys/live-keys.ts';
+import { changesBetweenValues } from '../../objects/changed-fields.ts';
+import { decryptedValue } from '../../objects/history/past-keys.ts';
+import { formatCount } from '../../report/format-count.ts';
 import { printResult, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
-import { renderTable, type Column } from '../../report/table.ts';
+import { StreamingTable } from '../../report/table.ts';
+import { joinWithNewlines } from '../../report/text.ts';
+import { stdinArgument } from '../../snapshot-files/find-input.ts';
 import { resolveLocalSnapshot } from '../../snapshot-source/local-snapshot.ts';
-import { resolveKeyIndexOptions } from '../../snapshot-source/read-flags.ts';
+import { resolveKeyIndexOptions, snapshotArguments } from '../../snapshot-source/read-flags.ts';
+import { hasPathSeparator, withoutKindPrefix } from '../../stores/location.ts';
 import type { DiffFlags } from './shared-flags.ts';
 
-/** Keeps the table readable. JSON output has all rows. */
-const maxRows = 40;
+interface Diff extends CommandInput<DiffFlags> {
+  readonly format: 'table' | 'wide' | 'json' | 'yaml';
+  readonly filter: KeyFilter;
+  readonly progress: Progress;
+  /** Owns the snapshots and sessions. */
+  readonly resources: AsyncDisposableStack;
+  /** Whether anything has asked for the cluster so far. */
+  readonly usesCluster: () => boolean;
+}
 
-/** `snapshot diff`. */
+type OpenSnapshot = Awaited<ReturnType<typeof openSnapshotToCompare>>;
+
+/** `snapshot diff`: compares a snapshot with the running etcd, or with `otherRef`. */
 export async function runDiff(
-  options: CommandInput<DiffFlags> & {
-    /** A file, a snapshot URL, or with --store a name or `latest`. */
-    readonly snapshotRef: string;
-  },
+  input: CommandInput<DiffFlags> & { readonly snapshotRef: string; readonly otherRef: string | undefined },
 ): Promise<ExitCode> {
-  const { flags, context } = options;
-  const { terminal } = context;
-  const format = parseOutputFormat(flags.output, ['json', 'yaml']);
-  const comparison = await compareWithCluster(options);
-  if (comparison.live === null) throw failureFromRecord(comparison.unreadable, undefined);
-  if (format === 'json' || format === 'yaml') printResult(terminal, comparison, format);
-  else terminal.print(diffLines(comparison, terminal).join('\n') + '\n');
-  warnIfReadMayBeStale(comparison.live, terminal);
+  const { flags, context, snapshotRef, otherRef } = input;
+  const format = parseOutputFormat(flags.output, ['wide', 'json', 'yaml']);
+  if (otherRef !== undefined && flags.from !== undefined) {
+    throw wrongUsage('--node has no use with two snapshots', 'omit --node, or the second snapshot');
+  }
+  if (snapshotRef === stdinArgument && otherRef === stdinArgument) {
+    throw wrongUsage('only one snapshot can come from standard input', 'name a file for the other one');
+  }
+  await using resources = new AsyncDisposableStack();
+  using progress = new Progress(context.terminal, `reading ${snapshotRef}`);
+  let usesCluster = false;
+  const open = once(() => {
+    usesCluster = true;
+    return input.open();
+  });
+  const diff = {
+    ...input,
+    open,
+    format,
+    filter: new KeyFilter(flags),
+    progress,
+    resources,
+    usesCluster: () => usesCluster,
+  };
+  // With two snapshots, --store applies only to names, so that a stored backup can be compared with a file.
+  const storeOf = (ref: string) =>
+    otherRef !== undefined && (ref === stdinArgument || hasPathSeparator(withoutKindPrefix(ref)))
+      ? undefined
+      : flags.store;
+  const snapshot = await openSnapshotToCompare(snapshotRef, storeOf(snapshotRef), diff);
+  await (otherRef === undefined
+    ? compareWithCluster(snapshot, diff)
+    : compareSnapshots(snapshot, await openSnapshotToCompare(otherRef, storeOf(otherRef), diff), diff));
   return exitCode.done;
 }
 
-async function compareWithCluster({ snapshotRef, flags, context, ...options }: Parameters<typeof runDiff>[0]) {
-  const { terminal, signal } = context;
-  const open = once(options.open);
-  using progress = new Progress(terminal, `reading ${snapshotRef}`);
-  await using localSnapshot = await resolveLocalSnapshot(snapshotRef, {
-    flags,
-    storeContext: { flags, context, open },
-    progress,
-  });
-  const { file, title, hasStaleManifest } = localSnapshot;
-  // Open the file now, so that a mistyped file name is reported before we connect to the cluster.
-  await (await openFile(file))[Symbol.asyncDispose]();
-  progress.wait('connecting to the cluster');
-  const connection = await open();
-  progress.wait('choosing a member');
-  const node = await resolveSnapshotSourceNode(connection, flags.from, signal);
-  using session = await openSession(connection, node, signal);
-  progress.wait(`reading ${title}`);
-  return await compareSnapshotWithLiveEtcd({
-    session,
-    title,
-    snapshotFile: file,
-    hasStaleManifest,
-    signal,
-    clusterUid: connection.cluster.uid,
-    etcdPrefix: flags.etcdPrefix,
+async function openSnapshotToCompare(snapshotRef: string, store: string | undefined, diff: Diff) {
+  const { context, progress, resources } = diff;
+  const flags = omitUndefined({ ...diff.flags, store });
+  progress.wait(`reading ${snapshotRef}`);
+  const { file, title, hasStaleManifest } = resources.use(
+    await resolveLocalSnapshot(snapshotRef, { flags, storeContext: diff, progress }),
+  );
+  const source = resources.use(await openFile(file));
+  const database = await openDatabase(source);
+  const readOptions = {
+    signal: context.signal,
     // Don't cache key names from encrypted snapshots.
-    ...resolveKeyIndexOptions({ index: flags.index && file === title }, context),
-    onProgress: (doneBytes, totalBytes) => progress.bytes(doneBytes, totalBytes),
-    onLive: () => progress.wait(`comparing with etcd on ${node.name}`),
-  });
-}
-
-interface DiffRow extends KeyDiffGroup {
-  readonly change: string;
-}
-
-function diffLines(comparison: LiveComparison, terminal: CommandContext['terminal']): string[] {
-  const { rows, hiddenCount } = selectRows(comparison);
-  const columns: Column<DiffRow>[] = [
-    { header: 'change', cell: (row) => row.change },
-    { header: 'resource', cell: (row) => row.resource },
-    { header: 'namespace', cell: (row) => row.namespace ?? '' },
-    { header: 'objects', cell: (row) => String(row.keys) },
-    { header: 'names', cell: formatExampleNames, canShrink: true },
-  ];
-  return [
-    ...dataLossLines(comparison),
-    ...(rows.length === 0 ? [] : ['', ...renderTable(columns, rows, terminal)]),
-    ...(hiddenCount > 0 ? [`and ${hiddenCount} more: -o json`] : []),
-  ];
-}
-
-/**
- * Reduces the differences to at most `maxRows` rows. First merges a resource's per-namespace rows into one. Events and
- * leases are always merged; other resources only as needed, starting with the resource that has the most rows. Then
- * drops rows, keeping an equal share for each kind of change.
- */
-export function selectRows({ lost, broughtBack, setBack }: LiveComparison): { rows: DiffRow[]; hiddenCount: number } {
-  const changes = [
-    rowsByResource('lost', lost),
-    rowsByResource('brought back', broughtBack),
-    setBack === null ? [] : rowsByResource('set back', setBack),
-  ];
-  let rowCount = changes.flat(2).length;
-  for (const rows of changes.flat().sort((a, b) => b.length - a.length)) {
-    if (rowCount <= maxRows) break;
-    rowCount -= rows.length - 1;
-    rows.splice(0, rows.length, ...mergeRows(rows));
-  }
-  const rankedRows = changes.flatMap((resources) => resources.flat().map((row, rank) => ({ row, rank })));
-  const shownRows = new Set(rankedRows.toSorted((a, b) => a.rank - b.rank).slice(0, maxRows));
+    ...resolveKeyIndexOptions({ index: diff.flags.index && file === title }, context),
+    onProgress: (doneBytes: number, totalBytes: number) => progress.bytes(doneBytes, totalBytes),
+  };
   return {
-    rows: rankedRows.filter((row) => shownRows.has(row)).map(({ row }) => row),
-    hiddenCount: rowCount - shownRows.size,
+    title,
+    source,
+    revision: lastSnapshotRevision(await summarizeDatabase(database)),
+    keys: snapshotKeySource(database, readOptions),
+    compareOptions: { ...readOptions, title, snapshotFile: file, hasStaleManifest },
+    arguments: snapshotArguments({ file: snapshotRef, flags }),
   };
 }
 
-/** Groups the rows by resource, with the most important resource first. */
-function rowsByResource(change: string, { groups, others }: KeyDiffSummary): DiffRow[][] {
-  const allRows = groups.map((group) => ({ change, ...group }));
-  allRows.sort((a, b) => importanceRankOf(a.resource) - importanceRankOf(b.resource) || b.keys - a.keys);
-  if (others.keys > 0) allRows.push({ change, resource: '(no object)', ...others });
-  return [...Map.groupBy(allRows, ({ resource }) => resource)].map(([resource, rows]) =>
-    isUnimportantResource(resource) ? mergeRows(rows) : rows,
+async function compareWithCluster(snapshot: OpenSnapshot, diff: Diff): Promise<void> {
+  const { flags, context, format, filter, progress } = diff;
+  const { terminal, signal } = context;
+  progress.wait('connecting to the cluster');
+  const connection = await diff.open();
+  progress.wait('choosing a member');
+  const node = await resolveSnapshotSourceNode(connection, flags.from, signal);
+  using session = await openSession(connection, node, signal);
+  progress.wait(`reading ${snapshot.title}`);
+  const comparison = await compareSnapshotWithLiveEtcd({
+    ...snapshot.compareOptions,
+    session,
+    clusterUid: connection.cluster.uid,
+    etcdPrefix: flags.etcdPrefix,
+    includes: (key) => filter.includes(key),
+    onLive: () => progress.wait(`comparing with etcd on ${node.name}`),
+  });
+  if (comparison.live === null) throw failureFromRecord(comparison.unreadable, undefined);
+  filter.assertMatched(snapshot.arguments);
+  if (format === 'wide') {
+    // With consistency `s`, the reader leaves the warning about a stale member to us.
+    const readerFlags = { from: node.name, consistency: 's' };
+    using live = await LiveKeyReader.open({ ...diff, flags: readerFlags, revision: comparison.live.revision });
+    const changes = changedKeys(live, snapshot.keys, { filter, shareHistory: comparison.setBack !== null });
+    await printEveryChange(changes, { names: restoreChangeNames, getSession: () => Promise.resolve(session) }, diff);
+    await snapshot.source.assertUnchanged();
+  }
+  progress.end();
+  if (format === 'json' || format === 'yaml') printResult(terminal, comparison, format);
+  else if (format === 'table') terminal.print(joinWithNewlines(restoreLines(comparison, diff)));
+  warnIfReadMayBeStale(comparison.live, terminal);
+}
+
+const restoreChangeNames = { deleted: 'lost', created: 'brought back', changed: 'set back' } as const;
+
+function restoreLines(comparison: LiveComparison, { context }: Diff): string[] {
+  const { lost, broughtBack, setBack } = comparison;
+  const table = differenceTable({ lost, 'brought back': broughtBack, 'set back': setBack }, context.terminal);
+  return [...dataLossLines(comparison), ...table];
+}
+
+async function compareSnapshots(from: OpenSnapshot, to: OpenSnapshot, diff: Diff): Promise<void> {
+  const { flags, context, format, filter, progress, resources } = diff;
+  const { terminal, signal } = context;
+  terminal.note(`From ${from.title} (revision ${from.revision}) to ${to.title} (revision ${to.revision})`);
+  progress.wait('comparing the snapshots');
+  const changes = changedKeys(from.keys, to.keys, { filter, shareHistory: false });
+  const counters = {
+    deleted: new KeyDiffCounter(flags),
+    created: new KeyDiffCounter(flags),
+    changed: new KeyDiffCounter(flags),
+  };
+  if (format === 'wide') {
+    // Don't connect only to decrypt: that could start pods on a cluster that has nothing to do with the files.
+    const getSession = once(async () => {
+      if (!diff.usesCluster()) return undefined;
+      const session = await catchFailure(
+        diff.open().then((connection) => openMemberSession(connection, undefined, signal, true)),
+      );
+      return session instanceof Failure ? undefined : resources.use(session);
+    });
+    await printEveryChange(changes, { getSession }, diff);
+  } else for await (const { kind, key } of changes) counters[kind].add(key);
+  await Promise.all([from.source.assertUnchanged(), to.source.assertUnchanged()]);
+  progress.end();
+  filter.assertMatched(to.arguments);
+  const [deleted, created, changed] = [counters.deleted.finish(), counters.created.finish(), counters.changed.finish()];
+  if (format === 'json' || format === 'yaml') {
+    const sideOf = ({ title, revision }: OpenSnapshot) => ({ file: title, revision });
+    printResult(terminal, { from: sideOf(from), to: sideOf(to), deleted, created, changed }, format);
+  } else if (format === 'table') {
+    terminal.print(
+      joinWithNewlines([
+        `Deleted:   ${describeKeys(deleted, 'wholeNamespaces')}`,
+        `Created:   ${describeKeys(created, 'wholeNamespaces')}`,
+        `Changed:   ${describeKeys(changed)}`,
+        ...differenceTable({ deleted, created, changed }, terminal),
+      ]),
+    );
+  }
+}
+
+type FieldRow = Readonly<Record<(typeof fieldColumns)[number], string>>;
+const fieldColumns = ['change', 'resource', 'namespace', 'name', 'field'] as const;
+const rowsPerBatch = 500;
+
+/**
+ * `-o wide`: prints one row for each object, or for each of its changed fields. Every row is complete, for grep.
+ * @param options.getSession provides an agent to decrypt values that are encrypted at rest.
+ */
+async function printEveryChange(
+  changes: AsyncIterable<KeyChange>,
+  options: {
+    readonly names?: Readonly<Record<KeyChange['kind'], string>>;
+    readonly getSession: () => Promise<AgentSession | undefined>;
+  },
+  { flags, context: { terminal, signal }, progress }: Diff,
+): Promise<void> {
+  const table = new StreamingTable<FieldRow>(
+    fieldColumns.map((header) => ({ header, cell: (row) => row[header] })),
+    {},
   );
-}
-
-function mergeRows(rows: readonly DiffRow[]): DiffRow[] {
-  const [first] = rows;
-  if (first === undefined || rows.length === 1) return [...rows];
-  // A row without a namespace stands for all namespaces beyond the comparison's limit, so the row count is then only a
-  // lower bound.
-  const isExact = rows.every(({ namespace }) => namespace !== undefined);
-  return [
-    {
-      ...first,
-      namespace: `(${rows.length}${isExact ? '' : '+'} namespaces)`,
-      keys: rows.reduce((sum, { keys }) => sum + keys, 0),
-      examples: rows.slice(0, 3).map(({ namespace, examples: [name] }) => [namespace, name].filter(Boolean).join('/')),
-    },
-  ];
-}
-
-function formatExampleNames({ keys, examples }: DiffRow): string {
-  return `${examples.join(', ')}${keys > examples.length ? `, ${glyphs.ellipsis}` : ''}`;
+  const decrypt = async (key: string, value: Buffer) => {
+    const session = parseEncryptedValueHeader(value) && (await options.getSession());
+    return session === undefined ? value : await decryptedValue({ key, value: () => value }, session, signal);
+  };
+  let [shownCount, hiddenCount] = [0, 0];
+  async function* lines() {
+    const rows: FieldRow[] = [];
+    const flush = () => {
+      progress.end();
+      return joinWithNewlines(table.lines(rows.splice(0)));
+    };
+    for await (const change of changes) {
+      const { key, kind } = change;
+      const parsedKey = parseObjectKey(key, flags.etcdPrefix);
+      if (flags.kind === undefined && isEventOrLease(parsedKey)) {
+        hiddenCount += 1;
+        continue;
+      }
+      shownCount += 1;
+      const fields =
+        change.kind === 'changed'
+          ? changesBetweenValues(
+              await decrypt(key, change.oldValue),
+              await decrypt(key, change.newValue),
+              parsedKey?.resource,
+            )
+          : [''];
+      const [resource = '', namespace = '', name = ''] = [
+        parsedKey?.resource ?? '',
+        parsedKey?.namespace ?? '',
+        parsedKey?.name ?? key,
+      ].map(displayName);
+      const object = { change: options.names?.[kind] ?? kind, resource, namespace, name };
+      for (const field of fields) rows.push({ ...object, field });
+      if (rows.length >= rowsPerBatch) yield flush();
+    }
+    if (rows.length > 0) yield flush();
+  }
+  await terminal.printAll(lines());
+  progress.end();
+  if (hiddenCount > 0) {
+    terminal.note(
+      `Not shown: ${formatCount(hiddenCount, 'change')} to events and leases. To see those, add --kind events or --kind leases`,
+    );
+  } else if (shownCount === 0) terminal.note('No differences found.');
 }

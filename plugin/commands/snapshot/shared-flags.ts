@@ -1,5 +1,6 @@
 import {
   encryptToFlag,
+  multiValueFlag,
   noEncryptionFlag,
   outputFlag,
   sourceStoreFlag,
@@ -24,7 +25,7 @@ export const targetArgument = {
 /** For commands that read a snapshot. */
 export const snapshotArgument = {
   '<snapshot>':
-    'File, data directory, backup folder, - for standard input, URL (s3://BUCKET/PREFIX/NAME), name in --store, or latest',
+    'File, data directory, backup folder, - for standard input, URL (s3://BUCKET/PREFIX/NAME), name from "snapshot list", or latest',
 } as const;
 
 export const salvageFlag = { '--salvage': 'Read past damaged pages, and say what is uncertain or lost' } as const;
@@ -39,10 +40,12 @@ export const copyFlags = {
 
 export const diffFlags = {
   ...snapshotFlags,
+  '--kind <kinds>': multiValueFlag('Compare only these resources, named as for kubectl get: deploy,secrets'),
+  '-n, --namespace <name>': 'Compare only this namespace',
   ...sourceNodeFlag('Compare with the member on this node; default: a healthy follower'),
   ...noIndexFlag,
   ...etcdPrefixFlag,
-  ...outputFlag('json or yaml'),
+  ...outputFlag('json, yaml, or wide for every object and its changed fields'),
 } as const;
 export type DiffFlags = CommandFlags<typeof diffFlags>;
 

@@ -103,7 +103,10 @@ const copyCommand = defineCommand({
   summary: 'Copy a snapshot to another store',
   details:
     'Copies the snapshot as it is, with its manifest. An encrypted one stays encrypted and needs no key. An unencrypted one is encrypted, unless it goes to a local directory or to a store that was added with --no-encryption.',
-  arguments: { '<snapshot>': 'File, URL (s3://BUCKET/PREFIX/NAME), name in --store, or latest', ...targetArgument },
+  arguments: {
+    '<snapshot>': 'File, URL (s3://BUCKET/PREFIX/NAME), name from "snapshot list", or latest',
+    ...targetArgument,
+  },
   flags: copyFlags,
   examples: {
     'Copy the newest snapshot to a second store': 'kubectl etcd snapshot copy latest --store nas offsite',
@@ -290,20 +293,26 @@ const usageCommand = defineCommand({
 
 const diffCommand = defineCommand({
   name: 'diff',
-  summary: 'Show what a restore of a snapshot would change',
-  details:
-    'Compares the snapshot with the running etcd: what a restore would delete, bring back, and reset to an older state. Changes nothing. Works without quorum.',
-  arguments: snapshotArgument,
+  summary: 'Compare a snapshot with the running etcd, or with another snapshot',
+  details: `With one snapshot, shows what a restore would delete, bring back, and reset to an older state. Works without quorum.
+
+With two, shows what was deleted, created and changed from the first to the second. Files need no cluster.
+
+Changes nothing, and never shows the values of Secrets.`,
+  arguments: { ...snapshotArgument, '[other]': 'A second snapshot; default: the running etcd' },
   flags: diffFlags,
   examples: {
     'Show what a restore would change': 'kubectl etcd snapshot diff backup.db',
     'Compare with the newest snapshot in a store': 'kubectl etcd snapshot diff latest --store offsite',
+    'Show the fields that changed in a namespace between two moments':
+      'kubectl etcd snapshot diff latest@2h latest@1h -n shop -o wide',
     'List the namespaces that were deleted since':
       "kubectl etcd snapshot diff backup.db -o json | jq -r '.broughtBack.namespaces[]'",
   },
   withoutNode: true,
   exits: { done: 'compared, with or without differences' },
-  run: async (input, { snapshot: snapshotRef }) => (await import('./run-diff.ts')).runDiff({ ...input, snapshotRef }),
+  run: async (input, { snapshot: snapshotRef, other: otherRef }) =>
+    (await import('./run-diff.ts')).runDiff({ ...input, snapshotRef, otherRef }),
 });
 
 export const snapshot = defineGroup({

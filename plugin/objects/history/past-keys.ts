@@ -10,7 +10,11 @@ import type { KeyStateAtRevision, KeyVersion } from './timeline.ts';
  * A version's plain value. Secrets in backups are still encrypted at rest, so the agent decrypts them if it has the key
  * and the user has permission.
  */
-export async function decryptedValue(version: KeyVersion, session: AgentSession, signal: AbortSignal): Promise<Buffer> {
+export async function decryptedValue(
+  version: Pick<KeyVersion, 'key' | 'value'>,
+  session: AgentSession,
+  signal: AbortSignal,
+): Promise<Buffer> {
   const value = version.value?.() ?? Buffer.alloc(0);
   if (parseEncryptedValueHeader(value) === undefined) return value;
   const request = keyApi.inspect.request({ body: { key: version.key, value: value.toString('base64') } });

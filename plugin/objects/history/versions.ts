@@ -1,9 +1,10 @@
 /** Describes the versions of an object, and the deletions in a cluster. */
 import { getStringAtPath, getValueAtPath } from '../../../core/data/kubernetes/fields.ts';
 import { parseObjectKey } from '../../../core/data/kubernetes/key-name.ts';
-import { decodeObject, metadataOf, type StoredObject } from '../../../core/data/kubernetes/object.ts';
+import { decodeObject, metadataOf } from '../../../core/data/kubernetes/object.ts';
 import { decodeKeyAsUtf8 } from '../../keys/reader.ts';
-import { listFieldDifferences, redactSecretChanges, withCopiedFields, type ObjectToApply } from '../put-back-form.ts';
+import { changesBetween, toKubernetesObject } from '../changed-fields.ts';
+import type { ObjectToApply } from '../put-back-form.ts';
 import { formatAge, formatTime } from '../../report/units.ts';
 import { fieldManagerOf } from './field-manager.ts';
 import type { KeyHistoryTimeline, KeyVersion, HistorySource } from './timeline.ts';
@@ -38,7 +39,6 @@ export interface DeletionRow extends ChangeOrigin {
 }
 
 type ValueReader = (version: KeyVersion) => Promise<Buffer>;
-const bookkeepingPaths = ['managedFields', 'resourceVersion', 'generation'].map((name) => ['metadata', name]);
 
 /** The versions written since `sinceMs`, plus the last version before that, oldest first. */
 export async function describeVersions(
@@ -92,24 +92,6 @@ function classifyVersion(
   if (version.isNew) return 'created';
   if (version.isEarliest) return 'earliest known';
   return version.isMarked ? 'deletion requested' : 'changed';
-}
-
-/** The decoded object, with its type and metadata filled in. A value written to etcd by hand may lack them. */
-function toKubernetesObject(storedObject: StoredObject): ObjectToApply | undefined {
-  if (!('object' in storedObject)) return undefined;
-  return {
-    metadata: { name: '' },
-    ...storedObject.object,
-    apiVersion: storedObject.apiVersion,
-    kind: storedObject.kind,
-  };
-}
-
-function changesBetween(oldObject: ObjectToApply, object: ObjectToApply): string[] {
-  const [oldFields, newFields] = [oldObject, object].map((version) =>
-    withCopiedFields(version, undefined, bookkeepingPaths),
-  );
-  return redactSecretChanges(object, listFieldDifferences(oldFields, newFields));
 }
 
 /** The latest time that the API server has written into an object's metadata; 0 if there is none. */

@@ -1,7 +1,7 @@
 import { describe, expect, test } from '@jest/globals';
 import type { LiveComparison } from '../../../core/data/compare/compare-snapshot.ts';
 import { KeyDiffCounter, type KeyDiffSummary } from '../../../core/data/compare/difference.ts';
-import { selectRows } from '../../../plugin/commands/snapshot/run-diff.ts';
+import { selectRows } from '../../../plugin/compare/difference-table.ts';
 import { formatResourceCount, dataLossLines } from '../../../plugin/compare/data-loss-lines.ts';
 
 const several = (count: number, path: string) => Array.from({ length: count }, (_, at) => `${path}${at}`);
@@ -168,13 +168,11 @@ describe('in a large cluster', () => {
   });
 
   test("snapshot diff's table sums up the churn, and keeps the rest", () => {
-    const { rows, hiddenCount } = selectRows(
-      document({
-        lost: difference(...inNamespaces(200, 'pods'), ...inNamespaces(2, 'secrets')),
-        broughtBack: difference(...inNamespaces(26, 'events')),
-        setBack: difference('deployments/shop/cart'),
-      }),
-    );
+    const { rows, hiddenCount } = selectRows({
+      lost: difference(...inNamespaces(200, 'pods'), ...inNamespaces(2, 'secrets')),
+      'brought back': difference(...inNamespaces(26, 'events')),
+      'set back': difference('deployments/shop/cart'),
+    });
     expect(rows.map(({ change, resource, namespace, keys }) => [change, resource, namespace, keys].join(' '))).toEqual([
       'lost secrets team-0 1',
       'lost secrets team-1 1',
@@ -187,9 +185,7 @@ describe('in a large cluster', () => {
 
   test("one kind of change can't push the others out of the table", () => {
     const custom = several(100, 'example.com/kind').map((path) => `${path}/shop/a`);
-    const { rows, hiddenCount } = selectRows(
-      document({ lost: difference(...custom), setBack: difference('secrets/shop/a') }),
-    );
+    const { rows, hiddenCount } = selectRows({ lost: difference(...custom), 'set back': difference('secrets/shop/a') });
     expect([rows.length, rows.at(-1)?.change, hiddenCount]).toEqual([40, 'set back', 61]);
   });
 });

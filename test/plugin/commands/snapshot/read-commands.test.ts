@@ -3,8 +3,8 @@
  * @integration
  */
 import { spawnSync } from 'node:child_process';
-import { describe, expect } from '@jest/globals';
-import { fixtures } from '../../../core/data/snapshot/fixtures/fixtures.ts';
+import { describe, expect, test } from '@jest/globals';
+import { fixtures, readFixture, resealed, temporaryFile } from '../../../core/data/snapshot/fixtures/fixtures.ts';
 import { pluginProgram } from '../../../support/local/local-cluster.ts';
 import { testRows } from '../../../support/local/tier.ts';
 
@@ -16,6 +16,21 @@ function run(...words: string[]): { readonly exit: number | null; readonly out: 
 }
 
 describe('kubectl etcd snapshot', () => {
+  test('diff finds values that differ at the same revision, and hides those of Secrets', async () => {
+    const text = (await readFixture('kubernetes')).toString('latin1');
+    const edited = text.replaceAll('hunter2', 'hunter3').replaceAll('"size":7', '"size":8');
+    await using other = await temporaryFile(resealed(Buffer.from(edited, 'latin1')));
+    expect(run('diff', kubernetes, other.path, '-o', 'wide').out.split('\n')).toEqual([
+      'CHANGE    RESOURCE              NAMESPACE   NAME    FIELD',
+      'changed   widgets.example.com   shop        blue    spec.size: 7 -> 8',
+      'changed   secrets               shop        plain   data.password: changed',
+      '',
+    ]);
+    expect(run('diff', kubernetes, other.path, '--kind', 'Widget').out).toMatch(
+      /^Deleted: +nothing\nCreated: +nothing\nChanged: +1 widget.example.com \(shop\/blue\)\n/,
+    );
+  });
+
   testRows<[words: string[], exit: number, out: RegExp]>({
     usual: [
       [['status', etcd35], 0, /^HASH +c4c562e1\nREVISION +67 \(compacted at 30\)\nLIVE KEYS +23 /],
@@ -71,8 +86,7 @@ describe('kubectl etcd snapshot', () => {
       ],
       [['get', kubernetes, 'pod', 'none'], 1, /has no pod "none" in namespace default/],
       [['keys', etcd35, '--revision', '29'], 1, /no longer holds revision 29[\s\S]*--revision 30/],
-      [['status', 'prod-20270103T002354Z.db.zst.age'], 1, /no such file in the current folder\n.* add --store NAME/],
-      [['status', 'prod-20270103T002440Z.inc.zst.age'], 5, /is not in file:.*\n.* add --store NAME/],
+      [['status', 'prod-20270103T002354Z.db.zst.age'], 1, /no such file in the current folder\n.*stores are unknown/],
       [['status', import.meta.filename], 1, /is not a bbolt database\n +why +it looks like text/],
     ],
     others: [
@@ -83,6 +97,10 @@ describe('kubectl etcd snapshot', () => {
       [['ls', kubernetes, '-n', 'none'], 1, /has no objects in namespace none/],
       [['get', kubernetes, 'deploy,cm', '-n', 'shop'], 2, /names several resources, but only one is allowed/],
       [['ls', kubernetes, 'gadgets'], 1, /has no gadgets/],
+      [['diff', etcd35, kubernetes, '--kind', 'deploy,gadgets'], 1, /neither side has any objects of kind gadgets/],
+      [['diff', etcd35, kubernetes, '-n', 'none', '-o', 'wide'], 1, /neither side has any objects in namespace none/],
+      [['diff', etcd35, kubernetes, '--node', 'cp1'], 2, /--node has no use with two snapshots/],
+      [['diff', '-', '-'], 2, /only one snapshot can come from standard input/],
       [['keys', etcd35, '--revision', 'x'], 2, /"x" is not a revision/],
       [['status', '/nowhere.db'], 1, /no such file\n +next +give the path of a snapshot/],
       [['ls', etcd35], 1, /has no Kubernetes objects under \/registry\/\n +next +kubectl etcd snapshot keys /],
