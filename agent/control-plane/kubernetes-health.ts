@@ -73,7 +73,7 @@ export async function inspectKubernetes(host: ApiServerHost, signal: AbortSignal
   };
 }
 
-async function findLeaders(
+export async function findLeaders(
   api: KubernetesClient,
   components: readonly ConfiguredComponent[],
   root: HostFilesystem,

@@ -31,6 +31,7 @@ import { inspectControlPlane } from './inspect-control-plane.ts';
 import { inspectKubernetes } from './kubernetes-health.ts';
 import { probeLocalApiServer, observeComponents, type ControlPlaneContext } from './observe.ts';
 import { portTrialRoutes } from './port-trial.ts';
+import { resumeControllers } from './resume-controllers.ts';
 import { readHostFile, readPreviousFileVersion } from './known-good-store.ts';
 
 type Manifest = StaticPodManifests['pods'][number];
@@ -57,6 +58,10 @@ export function controlPlaneRoutes(
     route(inspectionApi.earlierData, async () => await inspectData(await earlierEtcdManifest(host))),
 
     route(controlPlaneApi.apiServer, async () => omitUndefined({ isReady: await isApiServerReady(host) })),
+
+    route(controlPlaneApi.resumeControllers, async ({ signal }) => ({
+      leaders: await resumeControllers(host, signal),
+    })),
 
     route(inspectionApi.kubernetesHealth, ({ signal }) => inspectKubernetes(cachedHost(), signal)),
 

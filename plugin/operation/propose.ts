@@ -20,6 +20,7 @@ import { withInitialAssumptions } from './assumptions.ts';
 import { chooseCoordinator, fetchCoordinatorCandidates } from './coordination/candidates.ts';
 import type { ExecuteOperationOptions } from './coordination/execute-operation.ts';
 import { assertOwnApiServerReturns } from './coordination/only-api-server.ts';
+import type { Change } from './ending.ts';
 import { unfencedWarnings } from './fences.ts';
 import { assertPreflightPasses, buildPreflightRequests, checkApiServerSettings } from './preflight.ts';
 import { isServingNow } from './serving-now.ts';
@@ -131,6 +132,8 @@ export interface ActionDraft extends DraftOutput {
   /** If set, `lines` and these are shown, and the user must confirm them before `run`. */
   readonly stakes?: Stakes | undefined;
   readonly run: (runContext: RunContext) => Promise<ExitCode>;
+  /** Set if `run` changes the cluster. The command then ends like an operation, with a check of the whole cluster. */
+  readonly change?: Change | undefined;
 }
 
 export interface Refusal extends Pick<DraftOutput, 'notes' | 'doubts' | 'report'> {

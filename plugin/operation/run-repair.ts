@@ -3,6 +3,7 @@ import { type Message, inLines, joinAdvice } from '../../core/base/errors/advice
 import { omitUndefined } from '../../core/base/encoding/defined.ts';
 import { exitCode, Failure, formatFailureSummary, type ExitCode, advise } from '../../core/base/errors/failure.ts';
 import { once } from '../../core/base/async/once.ts';
+import { operationKinds } from '../../core/cluster/operation/kinds.ts';
 import type { ClusterConnection } from '../connect/agent/connection.ts';
 import type { CommandInput, ClusterAccessFlags } from '../connect/context.ts';
 import { confirmDestructiveAction, type ConfirmationFlags, formatStakes, willAsk } from '../report/ask.ts';
@@ -23,6 +24,7 @@ import {
   type RepairSources,
 } from './propose.ts';
 import { adviceForDeadKubeconfig } from './dead-kubeconfig.ts';
+import { awaitWholeCluster, type Change, printEnding } from './ending.ts';
 import { OperationFailure } from './report.ts';
 import { runOperation } from './run-operation.ts';
 import { stakesOf } from './stakes.ts';
@@ -108,13 +110,16 @@ export async function runRepair<Request>(
       if (!willAsk(flags, terminal)) terminal.note(formatStakes(stakes), { isPlan: true });
       await confirmDestructiveAction(flags, { ...stakes, terminal, signal });
     }
-    if (proposal.is === 'action') return await proposal.run(runContext);
+    const end = (exit: ExitCode, change: Change | undefined) => endRepair(exit, change, { ...context, consent });
+    if (proposal.is === 'action') return await end(await proposal.run(runContext), proposal.change);
     try {
       const exit = await runConfirmed(proposal, runContext, recheck);
       for (const { ifUnsettled } of unsettledDoubts(proposal.objections, consent)) {
         if ('warning' in ifUnsettled) terminal.doubt(ifUnsettled.warning);
       }
-      return exit;
+      const { connection, plan, cluster } = proposal;
+      const done = operationKinds[plan.kind].successVerb;
+      return await end(exit, { done, connection, plan, unreachableNodes: cluster.unreachableNodes });
     } catch (error) {
       if (!(error instanceof Failure)) throw error;
       const isUntouched = error.reason === 'cluster-changed' && error.exit === exitCode.refused;
@@ -124,6 +129,24 @@ export async function runRepair<Request>(
       throw error;
     }
   }
+}
+
+/** Waits for the cluster, and prints the last lines. `doctor --fix` prints them itself, after its last repair. */
+async function endRepair(
+  exit: ExitCode,
+  change: Change | undefined,
+  { terminal, signal, consent }: Pick<RunContext['context'], 'terminal' | 'signal'> & { readonly consent: Consent },
+): Promise<ExitCode> {
+  // With --endpoints or --etcd, we don't see the cluster's nodes.
+  if (change === undefined || (change.connection.endpoints ?? change.connection.etcd) !== undefined) return exit;
+  const ending = await withInterruptAdvice(
+    awaitWholeCluster(change, { terminal, signal }),
+    signal,
+    advise`the change is complete, and only the last check was cut short; to repeat it: $ kubectl etcd doctor`,
+  );
+  if (consent.isAutomatic === true) return exit;
+  printEnding(terminal, ending);
+  return ending.isIncomplete && exit === exitCode.done ? exitCode.degraded : exit;
 }
 
 /** Runs a repair that resumes or rolls back an operation. */

@@ -1,5 +1,7 @@
 /** What a plan stops and loses, read from its steps and effects, whichever command made it. Pure. */
+import { leaderRoles } from '../../core/base/protocol/kubernetes-health.ts';
 import type { Phase, Step } from '../../core/cluster/operation/plan.ts';
+import { isApiServer } from '../../core/cluster/operation/workload.ts';
 import type { Stakes } from '../report/ask.ts';
 import type { EffectKind } from '../safety/effects.ts';
 import type { Proposal } from './propose.ts';
@@ -61,7 +63,13 @@ export function describeStops(phases: readonly Phase[]): string {
 }
 
 function componentsStoppedBy(step: Step): string[] {
-  if (step.kind === 'stop') return step.workloads.map(({ component }) => component);
+  if (step.kind === 'stop') {
+    // The controllers exit soon after their API server has stopped.
+    return [
+      ...step.workloads.map(({ component }) => component),
+      ...(step.workloads.some(isApiServer) ? leaderRoles : []),
+    ];
+  }
   if (step.kind === 'restart-kubelet') return ['the kubelet'];
   if (step.kind === 'put-back-files') return [step.component];
   if (step.kind !== 'start-component' || step.isRunning !== true) return [];

@@ -53,9 +53,7 @@ export function formatValue(value: object, format: 'json' | 'yaml'): string {
  * everything that has affected the exit code.
  */
 export function printResult(terminal: Terminal, result: object, format: 'json' | 'yaml'): void {
-  terminal.printAtEnd(() =>
-    formatValue({ ...result, ...(terminal.doubts.length > 0 && { doubts: terminal.doubts }) }, format),
-  );
+  terminal.printAtEnd(() => formatValue({ ...result, ...terminal.resultFields }, format));
 }
 
 /**

@@ -71,6 +71,7 @@ export class Terminal {
   runningCommand: RunningCommand | undefined;
   readonly #printedNotes = new Set<string>();
   readonly #doubts = new Set<string>();
+  #resultFields: object = {};
   readonly #pendingResults: (() => string)[] = [];
   readonly #getStdin: () => InputStream;
   readonly #openKeyboard: TerminalOptions['openKeyboard'];
@@ -172,6 +173,16 @@ export class Terminal {
   printAtEnd(getResult: () => string): void {
     this.#hasPrinted = true;
     this.#pendingResults.push(getResult);
+  }
+
+  /** Adds fields to the command's JSON or YAML result, even if `printResult` has already been called. */
+  addToResult(fields: object): void {
+    this.#resultFields = { ...this.#resultFields, ...fields };
+  }
+
+  /** The fields that were added to the result, and the doubts. */
+  get resultFields(): object {
+    return { ...this.#resultFields, ...(this.#doubts.size > 0 && { doubts: this.doubts }) };
   }
 
   /** Writes a result that gives advice. On a terminal, each command gets a line of its own, except in JSON and YAML. */

@@ -155,7 +155,8 @@ describe.each(externalSetups)('external etcd (%s)', (externalEtcd) => {
       'for i in $(seq 60); do kubectl-etcd status 2>&1 | grep -q "etcd2.*fenced" && exit; sleep 1; done; exit 1';
     await stage.shell('etcd2', fenced);
     await run('member', 'rejoin', 'etcd2', '--allow-data-loss', ...consent);
-    expect(await etcdServers()).toContain('10.99.0.22');
+    // The API server is restarted only for the third member.
+    expect(await etcdServers()).toBe('etcd-servers=https://10.99.0.21:2379\n');
   });
 
   /**

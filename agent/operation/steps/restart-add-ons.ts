@@ -2,18 +2,16 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { Failure, catchFailure } from '../../../core/base/errors/failure.ts';
 import type { AddOnContainer } from '../../../core/cluster/operation/add-ons.ts';
 import type { StepOfKind } from '../../../core/cluster/operation/plan.ts';
-import { keepPolling, pollUntil } from '../../../core/base/time/poll.ts';
 import { parseManifest } from '../../config-files/static-manifest.ts';
 import { findMissingImage } from '../../control/static-pod-control.ts';
+import { startsWithoutBackOff } from '../../runtime/back-off.ts';
 import { openRuntime } from '../../runtime/cri.ts';
 import { findKubeletCommandLine } from '../../runtime/kubelet.ts';
-import { kubeletContainerLabels, type PodContainerRef } from '../../runtime/logs/pod-logs.ts';
+import { kubeletContainerLabels } from '../../runtime/logs/pod-logs.ts';
 import type { StepContext, StepDriver } from './step.ts';
 
 /** Gives kube-vip time to release its virtual IP address before it is killed. */
 const graceSeconds = 5;
-/** A working kubelet starts a pod within 3 s. */
-const startTimeoutMs = 8_000;
 /**
  * How long to wait before stopping a newly created container. The kubelet lists containers once a second. If a
  * container starts and exits between two listings, the kubelet waits a minute before replacing it.
@@ -82,20 +80,4 @@ async function restart(addOn: AddOnContainer, context: Context): Promise<string 
     if (state === 'running') await runtime.stopContainer(id, graceSeconds);
   }
   return (await startsWithoutBackOff(addOn, context)) ? undefined : 'the kubelet has not started it yet';
-}
-
-/**
- * Removes the pod's exited containers, because the kubelet applies its restart back-off only while it can see them.
- * @returns whether a new container appeared in time.
- */
-export async function startsWithoutBackOff(pod: PodContainerRef, { root, signal }: Context): Promise<boolean> {
-  using runtime = await openRuntime(root);
-  const exitedIds = (await runtime.containers(kubeletContainerLabels(pod)))
-    .filter(({ state }) => state === 'exited')
-    .map(({ id }) => id);
-  await Promise.allSettled(exitedIds.map((id) => runtime.removeContainer(id)));
-  return await pollUntil({ timeoutMs: startTimeoutMs, intervalMs: 200, signal }, async (hasTimedOut) => {
-    if ((await runtime.containers(kubeletContainerLabels(pod))).some(({ id }) => !exitedIds.includes(id))) return true;
-    return hasTimedOut() ? false : keepPolling;
-  });
 }

@@ -1,6 +1,6 @@
 /** Whether Kubernetes works, as seen through one node's API server. Contains no secrets. */
 import * as v from 'valibot';
-import { componentRoles } from './control-plane.ts';
+import { type Component, componentRoles } from './control-plane.ts';
 import { nonNegativeInt, quotedText } from './values.ts';
 
 const webhook = v.object({
@@ -41,6 +41,14 @@ const leaderSchema = v.object({
   heldSeconds: v.optional(nonNegativeInt),
 });
 export type Leader = v.InferOutput<typeof leaderSchema>;
+
+export const leadersReply = v.object({ leaders: v.array(leaderSchema) });
+
+/** Whether a controller has exited because it couldn't renew its lease, or found no API server when it started. */
+export function hasLostApiServer({ role, state, error = '' }: Pick<Component, 'role' | 'state' | 'error'>): boolean {
+  const isController = leaderRoles.some((leaderRole) => leaderRole === role);
+  return isController && state === 'exiting' && /leader ?elect|connection refused/i.test(error);
+}
 
 const silentKubelet = v.object({
   node: v.string(),

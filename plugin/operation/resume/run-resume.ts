@@ -7,6 +7,7 @@ import {
   Failure,
   formatFailureSummary,
 } from '../../../core/base/errors/failure.ts';
+import { operationKinds } from '../../../core/cluster/operation/kinds.ts';
 import type { Plan } from '../../../core/cluster/operation/plan.ts';
 import { assumeReviewed } from '../../safety/review.ts';
 import { currentCoordinator, fetchCoordinatorCandidates } from '../coordination/candidates.ts';
@@ -67,9 +68,12 @@ async function draftResume({ id, dead: deadNodes = [] }: ResumeRequest, sources:
     operation.coordinator &&
     currentCoordinator(await fetchCoordinatorCandidates(connection, answeringNodes, signal))?.node;
   const baseRunOptions = { connection, plan: assumeReviewed(operation.plan), states: operation.state.steps };
+  const done = operationKinds[operation.plan.kind].successVerb;
+  const change = { done, connection, plan: operation.plan, unreachableNodes: operation.unreached };
   if (coordinator !== undefined && !operation.state.undoing && deadNodes.length === 0) {
     return {
       ...baseDraft,
+      change,
       run: async (runContext) => {
         const { terminal } = runContext.context;
         terminal.note(`${id} is still running, coordinated by ${coordinator}; following it.`);
@@ -144,7 +148,7 @@ async function draftResume({ id, dead: deadNodes = [] }: ResumeRequest, sources:
     });
   };
   const asks = warning !== undefined || sources.consent.isAutomatic === true;
-  return { ...baseDraft, document: plan, notes, stakes: asks ? stakes : undefined, run };
+  return { ...baseDraft, document: plan, notes, stakes: asks ? stakes : undefined, run, change: { ...change, plan } };
 }
 
 function clusterWrittenRefusal(): Failure {

@@ -49,5 +49,6 @@ async function draftRollback(
     if (rollback.failure !== undefined) throw rollback.failure;
     return exitCode.done;
   };
-  return { is: 'action', lines, document, stakes: asks ? stakes : undefined, run };
+  const change = { done: 'Rolled back', connection, unreachableNodes: operation.unreached };
+  return { is: 'action', lines, document, stakes: asks ? stakes : undefined, run, change };
 }

@@ -43,13 +43,15 @@ export const proposePromote: Propose<RoleRequest> = defineRepair(async ({ node }
 async function findMember(node: string, sources: RepairSources) {
   const connection = await connectToInspect(sources);
   getNodeByName(connection, node);
-  const { members, viaNode } = readMembership(await inspectMembers(connection, { ...sources, keepsAllData: true }));
+  const inspection = await inspectMembers(connection, { ...sources, keepsAllData: true });
+  const { members, viaNode } = readMembership(inspection);
   const [member] = filterMembersByNode(members, node);
   if (member === undefined) throw refusal('no-member-here', node, 'no member is listed for this node');
   const name = member.name || node;
   const draftRoleChange = (role: string, endpoint: (typeof memberApi)['makeLeader' | 'promote']): ActionDraft => ({
     is: 'action',
     lines: `Make ${name} ${role}\n`,
+    change: { done: `${name} is ${role}`, connection, unreachableNodes: inspection.unreachableNodes },
     run: async ({ context: { terminal, signal } }) => {
       const request = endpoint.request({ body: { id: member.id, name } });
       const { changed } = await askAgent(connection, getNodeByName(connection, viaNode.node), request, signal);

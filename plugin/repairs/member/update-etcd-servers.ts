@@ -30,6 +30,9 @@ export function updatedEtcdServers(
   const urls = oldServers.split(',').filter(Boolean);
   const memberAt = (url: string, members: readonly ServingMember[]) => findMemberAt(url, nodeState.node, members);
   const keptUrls = urls.filter((url) => memberAt(url, after) !== undefined || memberAt(url, before) === undefined);
+  // A cluster of two needs both members, so its API servers gain nothing from the second one. Leave the restart to the
+  // third.
+  if (before.length === 1 && after.length === 2 && keptUrls.length === urls.length) return undefined;
   const missingMembers = after.filter((member) => !keptUrls.some((url) => memberAt(url, after) === member));
   const newServers = [...keptUrls, ...missingMembers.flatMap(({ clientUrls }) => clientUrls.slice(0, 1))].join();
   return newServers === oldServers ? undefined : { from: oldServers, to: newServers };

@@ -33,8 +33,7 @@ async function proposalOf(kind: Kind, more: Partial<Proposal> = {}, lastWrite = 
 }
 
 const all = 'etcd, the API server, the controller-manager and the scheduler on';
-const joining = `${all} cp3; etcd and the API server on cp1, cp2; one node at a time`;
-const rolling = 'etcd and the API server on cp1, cp2, cp3; one node at a time';
+const rolling = `${all} cp1, cp2, cp3; one node at a time`;
 const clusterKeepsAll = 'no write that the running cluster has';
 
 test.each<[Kind, stops: string, loses: string]>([
@@ -42,8 +41,8 @@ test.each<[Kind, stops: string, loses: string]>([
   ['salvage', `${all} cp1, cp2, cp3`, 'the data on cp1, cp2, cp3'],
   ['recover', `${all} cp1, cp2, cp3`, 'any writes that cp1 never received'],
   ['rejoin', `${all} cp3`, clusterKeepsAll],
-  ['replace', joining, clusterKeepsAll],
-  ['member-add', joining, clusterKeepsAll],
+  ['replace', rolling, clusterKeepsAll],
+  ['member-add', rolling, clusterKeepsAll],
   ['member-remove', `${all} cp3`, clusterKeepsAll],
   ['member-start', 'etcd on cp3', 'no data'],
   ['config-repair', 'etcd on cp3', 'no data'],

@@ -27,6 +27,8 @@ describe('the --etcd-servers list of an API server', () => {
     ['is unchanged if it lists only its own member, by address', list(1), [1, 2, 3], [1, 2, 3, 4], undefined],
     ['drops a member that leaves', list(1, 2, 3), [1, 2, 3], [1, 2], list(1, 2)],
     ['adds a member that joins', list(1, 2, 3), [1, 2, 3], [1, 2, 3, 4], list(1, 2, 3, 4)],
+    ['is unchanged by a second member, since a quorum needs the first', list(2), [2], [2, 3], undefined],
+    ['adds the second member together with the third', list(2), [2, 3], [2, 3, 4], list(2, 3, 4)],
     ['swaps a replaced member', list(1, 2, 3), [1, 2, 3], [1, 2, 4], list(1, 2, 4)],
     ['is unchanged by a rejoin', list(1, 2, 3), [1, 2, 3], [1, 2, 3], undefined],
     ['keeps the loopback address of its own member', `${own},${url(2)}`, [1, 2, 3], [1, 3], `${own},${url(3)}`],

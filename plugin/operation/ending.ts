@@ -1,0 +1,174 @@
+/** The end of every change to the cluster: waits for what is still starting, and says whether the cluster is whole. */
+import { controlPlaneApi } from '../../core/api/routes/control-plane.ts';
+import type { Message } from '../../core/base/errors/advice.ts';
+import { advise, catchFailure, Failure } from '../../core/base/errors/failure.ts';
+import { type Leader, leaderRoles } from '../../core/base/protocol/kubernetes-health.ts';
+import { keepPolling, pollUntil } from '../../core/base/time/poll.ts';
+import { scaledDelayMs } from '../../core/base/time/time-scale.ts';
+import type { MemberIdentity } from '../../core/cluster/operation/identity.ts';
+import { nodeByAddress } from '../../core/cluster/view/node-of-member.ts';
+import { allSteps, type Plan } from '../../core/cluster/operation/plan.ts';
+import { type Cluster, emptyClusterOf, withAnswers } from '../cluster/cluster.ts';
+import { busyAgentTimeoutMs, inspect } from '../cluster/inspect.ts';
+import { assessWholeness, findGaps, type Gap, type Wholeness } from '../cluster/whole.ts';
+import { askAgent } from '../connect/agent/ask-agents.ts';
+import { type ClusterConnection, type ClusterNodeInfo, getNodeByName } from '../connect/agent/connection.ts';
+import type { CommandContext } from '../connect/context.ts';
+import { guessSshDestinations } from '../connect/ssh/guess-destinations.ts';
+import { fitAdvice } from '../report/running-command.ts';
+import { Progress } from '../report/progress.ts';
+import type { Terminal } from '../report/terminal.ts';
+
+/** A change that has been made to the cluster. */
+export interface Change {
+  /** What was done, as the start of a sentence: `Restored`. */
+  readonly done: string;
+  readonly connection: ClusterConnection;
+  /** The plan whose steps are now in effect, if any. */
+  readonly plan?: Plan | undefined;
+  /** The nodes that didn't answer before the change. We don't wait for them again. */
+  readonly unreachableNodes?: ReadonlyMap<string, Failure> | undefined;
+}
+
+export interface Ending {
+  readonly done: string;
+  readonly wholeness: Wholeness;
+  /** The one command to run next, with its condition. */
+  readonly next?: Message | undefined;
+}
+
+/** How long a gap that may close by itself gets for that. A controller needs 15 s to take over a lease. */
+const patienceMs: Readonly<Record<Gap['kind'], number>> = {
+  silent: scaledDelayMs(5_000),
+  member: scaledDelayMs(10_000),
+  operation: 0,
+  component: scaledDelayMs(90_000),
+  leader: scaledDelayMs(60_000),
+};
+
+/**
+ * Waits for the members, API servers and controllers that are coming back, but not for anything that is simply broken.
+ * @returns `isIncomplete` is set if a part of the control plane that the change has disturbed still doesn't work.
+ */
+export async function awaitWholeCluster(
+  change: Change,
+  { terminal, signal }: Pick<CommandContext, 'terminal' | 'signal'>,
+): Promise<Ending & { readonly isIncomplete: boolean }> {
+  const { done, connection, plan } = change;
+  using progress = new Progress(terminal, 'checking the cluster');
+  const startMs = performance.now();
+  // A connection through the API server may fail for a moment after that server's restart.
+  const mayAnswerSoon = (node: string) => connection.route === 'api-server' && plan?.nodes.includes(node) === true;
+  const isAwaited = ({ kind, mayClose, nodes }: Gap) =>
+    (kind === 'silent' ? nodes.some(mayAnswerSoon) : mayClose === true) &&
+    performance.now() - startMs < patienceMs[kind];
+  return await pollUntil({ timeoutMs: patienceMs.component, intervalMs: scaledDelayMs(1_000), signal }, async () => {
+    const { cluster, leaders } = await look(change, signal);
+    const gaps = findGaps(cluster, leaders);
+    const awaitedGap = gaps.find(isAwaited);
+    if (awaitedGap !== undefined) {
+      progress.wait(describeWait(awaitedGap));
+      return keepPolling;
+    }
+    const isIncomplete = gaps.some((gap) => plan !== undefined && wasDisturbedBy(plan, gap));
+    return {
+      done,
+      wholeness: assessWholeness(cluster, leaders),
+      next: nextCommand(gaps, cluster, change),
+      isIncomplete,
+    };
+  });
+}
+
+/** Prints the last lines of a command: what was done, whether the cluster is whole, and the next command. */
+export function printEnding(terminal: Terminal, { done, wholeness: { gaps, summary }, next }: Ending): void {
+  const isWhole = gaps.length === 0;
+  terminal.addToResult({ whole: isWhole, gaps, next: next ? fitAdvice(next, terminal.runningCommand) : null });
+  terminal.note(
+    isWhole
+      ? `${done}, and the cluster is whole: ${summary}.`
+      : `${done}, but the cluster is not whole: ${gaps.join('; ')}.`,
+    { isPlan: true },
+  );
+  if (next !== undefined) terminal.note(advise`Next: ${next}`, { isPlan: true });
+}
+
+async function look(change: Change, signal: AbortSignal): Promise<{ cluster: Cluster; leaders: Leader[] }> {
+  const { plan, unreachableNodes = new Map<string, Failure>() } = change;
+  const nodes = change.connection.nodes.filter((node) => plan === undefined || !isRetiredBy(plan, node, change));
+  const connection = { ...change.connection, nodes };
+  const failureOf = (node: string) => (plan?.nodes.includes(node) === true ? undefined : unreachableNodes.get(node));
+  const baseCluster = withAnswers(
+    { ...emptyClusterOf(connection), deadNodes: (plan?.leftOut ?? []).map(({ node }) => node) },
+    (node) => ({ details: failureOf(node) }),
+  );
+  const facts = ['details', 'access', 'controlPlane'] as const;
+  let cluster = await inspect(connection, ({ name }) => (failureOf(name) ? [] : facts), { signal, baseCluster });
+  // Only the other members can tell whether a member without an agent votes.
+  if (cluster.members.some(({ node }) => node === undefined)) {
+    const options = { signal, baseCluster: cluster };
+    cluster = await inspect(connection, ({ details }) => (details?.member ? ['memberList'] : []), options);
+  }
+  const leaders = await Promise.all(
+    cluster.nodes
+      .filter(({ details, controlPlane }) => details?.apiServer?.state === 'ready' && controlPlane !== undefined)
+      .map(({ name }) => resumeControllers(connection, name, signal)),
+  );
+  return { cluster, leaders: leaders.flat() };
+}
+
+/** Whether the plan has removed the node's member, and given it no new one. */
+function isRetiredBy(plan: Plan, { name }: ClusterNodeInfo, { connection: { nodes } }: Change): boolean {
+  const steps = allSteps(plan);
+  const nodeOf = (member: MemberIdentity) =>
+    nodes.find((node) => node.name === member.name)?.name ?? nodeByAddress(member, nodes);
+  return (
+    steps.some(({ does }) => does.kind === 'member-remove' && nodeOf(does.member) === name) &&
+    !steps.some(({ node, does }) => node === name && (does.kind === 'catch-up' || does.kind === 'kubeadm-join'))
+  );
+}
+
+/** A leader renews its lease every two seconds. One that has missed several turns may be about to exit. */
+const maxSilentSeconds = 5;
+
+/** @returns the leases, of which only those count as renewed that a controller is renewing right now. */
+async function resumeControllers(connection: ClusterConnection, node: string, signal: AbortSignal): Promise<Leader[]> {
+  const request = { ...controlPlaneApi.resumeControllers.request(), timeoutMs: busyAgentTimeoutMs };
+  const reply = await catchFailure(askAgent(connection, getNodeByName(connection, node), request, signal));
+  signal.throwIfAborted();
+  if (reply instanceof Failure) return leaderRoles.map((role) => ({ role, state: 'expired' }));
+  return reply.leaders.map((leader) => {
+    const { state, holder, silentSeconds = 0 } = leader;
+    const isStale = state === 'renewed' && (holder === undefined || silentSeconds > maxSilentSeconds);
+    return isStale ? { ...leader, state: 'expired' } : leader;
+  });
+}
+
+function describeWait({ kind, role, nodes }: Gap): string {
+  if (kind === 'silent') return `waiting for ${nodes.join(', ')}`;
+  if (kind === 'member') return 'waiting for the members';
+  return role === 'kube-controller-manager' || role === 'kube-scheduler'
+    ? 'waiting for the controller-manager and the scheduler'
+    : 'waiting for the control plane';
+}
+
+/** Whether the plan has restarted the component, or the API server or etcd without which a controller exits. */
+function wasDisturbedBy(plan: Plan, { kind, role, nodes, mayClose }: Gap): boolean {
+  if (kind !== 'component' && kind !== 'leader') return false;
+  return allSteps(plan).some(
+    ({ node, does }) =>
+      does.kind === 'start' &&
+      (mayClose === true || (nodes.includes(node) && does.workloads.some(({ component }) => component === role))),
+  );
+}
+
+function nextCommand(gaps: readonly Gap[], cluster: Cluster, { connection }: Change): Message | undefined {
+  if (gaps.length === 0) return undefined;
+  const silentNodes = gaps.find(({ kind }) => kind === 'silent')?.nodes ?? [];
+  if (silentNodes.length === 0) return advise`$ kubectl etcd doctor --fix`;
+  // A reinstalled machine has no agent, so only SSH reaches it.
+  const machines = cluster.nodes.toSorted((a, b) => Number(a.details === undefined) - Number(b.details === undefined));
+  const sshFlag = connection.route === 'sockets' ? [] : ['--ssh', guessSshDestinations(machines)];
+  const condition = `once ${silentNodes.join(', ')} ${silentNodes.length === 1 ? 'is' : 'are'} back or reinstalled`;
+  return advise`${condition}: $ kubectl etcd ${['doctor', '--fix', ...sshFlag]}`;
+}
