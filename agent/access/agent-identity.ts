@@ -13,6 +13,8 @@ import { agentServerName } from '../../core/cluster/access/names.ts';
 import { isSameAuthority, readCertificate, type Role } from '../../core/cluster/access/read-certificate.ts';
 import {
   emptyRegistry,
+  fencesOfReplacedNode,
+  keepingOwnFences,
   mergeAndPruneRegistries,
   activeNodeRecords,
   activeStoresOrSchedules,
@@ -52,6 +54,7 @@ export class AgentIdentity {
   readonly #store: AccessStateStore;
   readonly #lifeMs: number;
   readonly #changes = new EventEmitter<{ change: [] }>();
+  readonly #enrollmentTasks: (() => Promise<void>)[] = [];
   #storedState: StoredAccessState = { authority: undefined, register: emptyRegistry };
   #certificate: AgentCertificate | undefined;
   #lastForwarded: { readonly purpose: string; readonly credentials: DialCredentials } | undefined;
@@ -90,6 +93,11 @@ export class AgentIdentity {
   /** Adds a listener that is called whenever the certificate or the registry changes. */
   onChange(listener: () => void): void {
     this.#changes.on('change', listener);
+  }
+
+  /** Adds a task that runs when the agent is enrolled, and that the enrollment waits for. */
+  onEnrollment(task: () => Promise<void>): void {
+    this.#enrollmentTasks.push(task);
   }
 
   /** Resolves at the next change. */
@@ -183,15 +191,17 @@ export class AgentIdentity {
       // A reinstalled node raises its record's version, even if its addresses are the same. That tells a plugin that
       // what it remembers about this node's fences is out of date.
       const earlierRecord = activeNodeRecords(register).find(({ name }) => name === this.node);
+      const offeredRegistry = this.isEnrolled ? keepingOwnFences(register, this.node) : register;
       const newRegistry = this.#mergeAndValidate(
         currentCertificate === undefined && earlierRecord !== undefined
-          ? upsertNodeRecord(register, earlierRecord)
-          : register,
+          ? upsertNodeRecord(offeredRegistry, earlierRecord)
+          : offeredRegistry,
       );
       const mergedRegistry = isCaReplaced ? clearRevocationsIfFull(newRegistry) : newRegistry;
       await this.#store.writeAll({ certificate, key }, mergedRegistry);
       this.#setState({ authority: { certificate, key }, register: mergedRegistry });
     });
+    for (const task of this.#enrollmentTasks) await task();
   }
 
   /**
@@ -199,8 +209,17 @@ export class AgentIdentity {
    * @returns whether anything changed.
    */
   async merge(other: AgentRegistry): Promise<boolean> {
+    return await this.#save(() => keepingOwnFences(other, this.node));
+  }
+
+  /** Lifts this node's fences, because this machine doesn't have the old data. */
+  async disownFences(): Promise<void> {
+    await this.#save(() => ({ ...emptyRegistry, fences: fencesOfReplacedNode(this.register, this.node, new Date()) }));
+  }
+
+  async #save(changes: () => AgentRegistry): Promise<boolean> {
     return this.#changeQueue.run(async () => {
-      const mergedRegistry = this.#mergeAndValidate(other);
+      const mergedRegistry = this.#mergeAndValidate(changes());
       if (JSON.stringify(mergedRegistry) === JSON.stringify(this.#storedState.register)) return false;
       this.authority();
       await this.#store.writeRegister(mergedRegistry);

@@ -10,7 +10,7 @@ import { omitUndefined } from '../../core/base/encoding/defined.ts';
 import type { ClusterMarks } from '../../core/base/protocol/former-members.ts';
 import { syncRegisterWithPeers, type PeerAccess } from './shared-register.ts';
 
-/** The list of nodes that must no longer run etcd, shared by all agents. */
+/** The list of nodes whose old data must not serve again, shared by all agents. */
 export interface FencedNodeRegistry {
   readonly isEnrolled: () => boolean;
   /** All records, including lifted fences. */
@@ -29,7 +29,11 @@ export interface FencedNodeRegistry {
     signal: AbortSignal,
     formerMembers?: readonly FormerMemberRecord[],
   ) => Promise<BroadcastReply>;
+  /** Lifts this node's fences for this machine alone. The background sync tells the other agents. */
+  readonly disown: () => Promise<void>;
   readonly onChange: (listener: () => void) => void;
+  /** The enrollment waits for the task. */
+  readonly onEnrollment: (task: () => Promise<void>) => void;
 }
 
 export function createFencedNodeRegistry({ access, peers }: PeerAccess): FencedNodeRegistry {
@@ -51,7 +55,9 @@ export function createFencedNodeRegistry({ access, peers }: PeerAccess): FencedN
       });
       return await syncRegisterWithPeers({ access, peers }, signal);
     },
+    disown: () => access.disownFences(),
     onChange: (listener) => access.onChange(listener),
+    onEnrollment: (task) => access.onEnrollment(task),
   };
 }
 

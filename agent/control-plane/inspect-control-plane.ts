@@ -13,17 +13,14 @@ import {
   type FileChange,
 } from '../../core/base/protocol/control-plane.ts';
 import { complaintOf, namedLines } from '../../core/base/protocol/blame.ts';
-import { defaultDataDir } from '../../core/base/protocol/node-data.ts';
 import { withLongerStartupProbe } from '../config-files/edit-probe.ts';
-import { isFreshlyRestored } from '../data-dir/member-files.ts';
 import { hasMemberFolder, isSameFile } from '../host/fs/paths.ts';
 import { findFullPodDisks } from '../host/fs/full-disks.ts';
 import type { HostFilesystem, HostNode } from '../host/fs/root.ts';
 import { pathsReadBy } from '../inspect/add-ons.ts';
 import { readContainerState } from '../runtime/etcd-container.ts';
-import { readManifests } from '../runtime/manifest-directory.ts';
 import { mismatchedKubeletNodeName } from '../runtime/other-node-name.ts';
-import { findSystemdUnitFile } from '../runtime/service.ts';
+import { findReset } from '../setups/bare-machine.ts';
 import { changedLines, redactedDiffLines } from './changed-lines.ts';
 import { changedMs } from './component-state.ts';
 import type { ConfiguredComponent } from './components.ts';
@@ -153,47 +150,6 @@ async function awaitsRebuild({ root, etcd }: ControlPlaneContext): Promise<boole
   // in another way.
   const localEtcd = await catchFailure(etcd.find());
   return localEtcd instanceof Failure || !(await hasMemberFolder(await root.localPath(localEtcd.etcd.dataDir)));
-}
-
-/**
- * Detects a node that was reset or reinstalled. `kubeadm reset` leaves kubeadm's folders empty. On a reinstalled
- * machine, they may be missing, or hold files copied from a backup.
- */
-export async function findReset({
-  root,
-  etcd,
-}: ControlPlaneContext): Promise<Pick<ControlPlaneReport, 'wasReset' | 'putBack' | 'hasFailedJoin'> | undefined> {
-  const manifests = await readManifests(root);
-  const hasManifests = manifests !== undefined && manifests.pods.length + manifests.unreadable.length > 0;
-  if (hasManifests && !(await hasUnconfiguredKubelet(root))) return undefined;
-  const localEtcd = await catchFailure(etcd.find());
-  if (!(localEtcd instanceof Failure) || localEtcd.reason !== 'etcd-not-found') return undefined;
-  const hasCertificates = ((await root.namesIn('/etc/kubernetes/pki')) ?? []).length > 0;
-  const hasData = await hasMemberFolder(await root.localPath(defaultDataDir));
-  // Manifests and certificates without data indicate a failed `kubeadm join`. It writes those files before its etcd
-  // health check, which fails while the old member is still listed.
-  if (hasManifests) return hasCertificates && !hasData ? { wasReset: true, hasFailedJoin: true } : undefined;
-  if (manifests !== undefined && !hasCertificates && !hasData) return { wasReset: true };
-  if (!(await hasUnconfiguredKubelet(root))) return undefined;
-  if (hasData && !(await isFreshlyRestored(await root.localPath(`${defaultDataDir}/member`)))) return undefined;
-  return {
-    wasReset: true,
-    ...((hasCertificates || hasData) && { putBack: { certificates: hasCertificates, data: hasData } }),
-  };
-}
-
-/**
- * Whether a kubelet is installed but has never run. A machine without a kubelet doesn't count, because it may run etcd
- * in a way that we don't recognize. We also look for the `pods` folder, because the kubelet on a dedicated etcd machine
- * runs without a kubeconfig.
- */
-async function hasUnconfiguredKubelet(root: HostFilesystem): Promise<boolean> {
-  const [kubernetesFiles = [], kubeletFiles = []] = await Promise.all([
-    root.namesIn('/etc/kubernetes'),
-    root.namesIn('/var/lib/kubelet'),
-  ]);
-  const hasRun = kubernetesFiles.includes('kubelet.conf') || kubeletFiles.includes('pods');
-  return !hasRun && (await findSystemdUnitFile(root, 'kubelet.service')) !== undefined;
 }
 
 /**

@@ -5,7 +5,7 @@ import * as v from 'valibot';
 import { joinAdvice, type Message } from '../../core/base/errors/advice.ts';
 import { advise, Failure, messageOf, refusalFailure, systemErrorCode } from '../../core/base/errors/failure.ts';
 import type { RetainedDataReply } from '../../core/cluster/operation/messages.ts';
-import { workload, type Workload, workloadName } from '../../core/cluster/operation/workload.ts';
+import { isEtcd, workload, type Workload, workloadName } from '../../core/cluster/operation/workload.ts';
 import { decodeJson } from '../../core/base/protocol/decode.ts';
 import type { ClusterMarks } from '../../core/base/protocol/former-members.ts';
 import { scaledDelayMs } from '../../core/base/time/time-scale.ts';
@@ -42,7 +42,15 @@ type StoredFence = v.InferOutput<typeof storedFenceSchema>;
 
 export interface FenceDependencies extends HostNode {
   readonly stateDirectory: string;
-  readonly fences: Pick<FencedNodeRegistry, 'ownFences' | 'isEnrolled' | 'onChange' | 'marksOf'>;
+  readonly fences: Pick<
+    FencedNodeRegistry,
+    'ownFences' | 'isEnrolled' | 'onChange' | 'onEnrollment' | 'marksOf' | 'disown'
+  >;
+  /**
+   * Whether this machine is seen to have neither an etcd nor its data, as after a reinstall.
+   * @param stopped the workloads that the fence has stopped, whose manifests may be aside.
+   */
+  readonly isEmptyMachine: (stopped: readonly Workload[]) => Promise<boolean>;
   /** Whether this node's etcd provably belongs to another cluster. */
   readonly isOtherCluster?: (ourMarks: readonly ClusterMarks[]) => Promise<boolean>;
   /** etcd and the control plane as currently configured, excluding manifests that were moved aside. */
@@ -54,7 +62,10 @@ export interface FenceDependencies extends HostNode {
   readonly log: (line: string) => void;
 }
 
-/** Keeps etcd and the control plane of a fenced node stopped. Moves manifests aside, but no data. Lifting a fence starts nothing. */
+/**
+ * Keeps etcd and the control plane stopped on a machine that may have a fenced node's old data. Moves manifests aside,
+ * but no data. Lifting a fence starts nothing.
+ */
 export class FenceEnforcer {
   readonly #dependencies: FenceDependencies;
   #wakeUp = Promise.withResolvers<undefined>();
@@ -72,6 +83,8 @@ export class FenceEnforcer {
   constructor(dependencies: FenceDependencies) {
     this.#dependencies = dependencies;
     dependencies.fences.onChange(() => this.#wakeUp.resolve(undefined));
+    // Don't leave this to the loop: a plan may reach the node as soon as it is enrolled.
+    dependencies.fences.onEnrollment(() => this.#disownFencesIfEmpty());
   }
 
   /** Enforces the fence until `signal` aborts. Never throws: a failed attempt is retried. */
@@ -163,6 +176,7 @@ export class FenceEnforcer {
 
   async #enforce(): Promise<void> {
     this.#storedFence ??= await this.#readStoredFence();
+    if (this.fence !== undefined) await this.#disownFencesIfEmpty();
     const { fence } = this;
     if (fence !== undefined) {
       await this.#assertNotOtherCluster(fence.operation);
@@ -179,6 +193,16 @@ export class FenceEnforcer {
       }
       await this.forgetLiftedFence();
     }
+  }
+
+  /** A fence holds back old data, so it doesn't concern a machine that only has the node's name. In doubt, it holds. */
+  async #disownFencesIfEmpty(): Promise<void> {
+    const { fences, isEmptyMachine, log } = this.#dependencies;
+    const ownFences = fences.ownFences();
+    if (ownFences.length === 0 || !(await isEmptyMachine(await this.stoppedWorkloads()).catch(() => false))) return;
+    await this.#forgetStoredFence();
+    await fences.disown();
+    log(`this machine has none of the data that ${ownFences.map(({ operation }) => operation).join(', ')} left out`);
   }
 
   /** Spares a machine that was set up for another cluster before it heard of its fence. */
@@ -264,14 +288,18 @@ export class FenceEnforcer {
     );
   }
 
-  /** Forgets a lifted fence once etcd has been started again. */
+  /** Forgets a lifted fence once etcd has been started again. If it stopped no etcd, waits for what it did stop. */
   async forgetLiftedFence(): Promise<void> {
-    const etcdWorkloads = this.#storedFence?.workloads.filter(({ component }) => component === 'etcd') ?? [];
     if (this.#storedFence?.lifted !== true) return;
+    const { workloads } = this.#storedFence;
+    const awaitedWorkloads = workloads.some(isEtcd) ? workloads.filter(isEtcd) : workloads;
     const runningFlags = await Promise.all(
-      etcdWorkloads.map((etcdWorkload) => this.#dependencies.control(etcdWorkload).isRunning()),
+      awaitedWorkloads.map((awaited) => this.#dependencies.control(awaited).isRunning()),
     );
-    if (!runningFlags.includes(true)) return;
+    if (runningFlags.length === 0 || runningFlags.includes(true)) await this.#forgetStoredFence();
+  }
+
+  async #forgetStoredFence(): Promise<void> {
     await rm(this.#file, { force: true });
     this.#storedFence = undefined;
   }

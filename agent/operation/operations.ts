@@ -62,6 +62,7 @@ import { lastSeenEtcdVersion, EtcdToolCache } from './tool-cache.ts';
 import { listSafetySnapshots } from './retained-data.ts';
 import { checkDatabaseCopyRequirements, assertStepRequirements } from './needs.ts';
 import type { NodeOperationContext, OperationDependencies } from './node-operations.ts';
+import { isFreeOfOldData } from './old-data.ts';
 import { StepRunner } from './runner.ts';
 import { UploadForwarder } from './sharing.ts';
 import { restartFailedEtcdUnit } from './restart-failed-unit.ts';
@@ -131,6 +132,7 @@ export class NodeOperationService implements NodeOperationContext {
       root: this.root,
       fences: dependencies.fences,
       isOtherCluster: (ourMarks) => isEtcdOfOtherCluster(ourMarks, dependencies.etcd, this),
+      isEmptyMachine: (stopped) => isFreeOfOldData(this, stopped),
       log: dependencies.log,
       workloads: () => this.#discoverWorkloads(),
       control: (workload) => this.#createControl(workload),

@@ -80,8 +80,6 @@ export const consequences: readonly Consequences[] = [
     explains: etcdDownRules,
     disproves: ['node-without-member', 'restore-refused'],
   },
-  // `member rejoin` needs an etcd configuration, which a reinstalled machine gets only from `member replace`.
-  { of: ['node-reset'], when: willBeReplaced, disproves: ['fenced'] },
   {
     of: ['node-reset'],
     when: (pair) => willBeReplaced(pair) && hasSilentAddress(pair),

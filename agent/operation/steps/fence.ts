@@ -26,7 +26,8 @@ export const fenceNodesStep: StepDriver<'fence'> = {
     const liftRecord = { at: new Date().toISOString(), by: `rollback of ${operation}` };
     const activeRecords = fences
       .all()
-      .filter((record) => record.operation === operation && record.lifted === undefined);
+      .filter((record) => record.operation === operation)
+      .filter(({ lifted }) => lifted === undefined || lifted.isReplaced === true);
     await fences.put(
       activeRecords.map((record) => ({ ...record, lifted: liftRecord })),
       signal,

@@ -80,15 +80,22 @@ export const revocationRecord = v.object({
 export type RevocationRecord = v.InferOutput<typeof revocationRecord>;
 
 /**
- * A node that a restore left out. Its etcd belongs to the old cluster and must not run. There is one record per node
- * and operation. Lifting is permanent; a later operation adds a new record.
+ * Old data that a restore or recovery left behind on a node, and that must not serve again. There is one record per
+ * node and operation. Lifting is permanent; a later operation adds a new record.
  */
 const fenceRecord = v.object({
   node: shortText,
   operation: shortText,
   at: isoTimeString,
   by: shortText,
-  lifted: v.optional(v.object({ at: isoTimeString, by: shortText })),
+  lifted: v.optional(
+    v.object({
+      at: isoTimeString,
+      by: shortText,
+      /** A machine without the old data has taken the node's name. The fence still holds on the old machine. */
+      isReplaced: v.optional(v.literal(true)),
+    }),
+  ),
 });
 export type FenceRecord = v.InferOutput<typeof fenceRecord>;
 
@@ -357,6 +364,26 @@ export function fencesOfNode(registry: Pick<AgentRegistry, 'fences'>, node: stri
     .toSorted((a, b) => Date.parse(a.at) - Date.parse(b.at));
 }
 
+/** Lifts the node's fences for a machine that has its name, but not its old data. Returns the records to merge. */
+export function fencesOfReplacedNode(registry: Pick<AgentRegistry, 'fences'>, node: string, at: Date): FenceRecord[] {
+  const lifted = { at: at.toISOString(), by: 'a machine without the old data', isReplaced: true } as const;
+  return fencesOfNode(registry, node).map((fence) => ({ ...fence, lifted }));
+}
+
+/**
+ * Another agent's registry, as the enrolled agent on `node` may merge it. A machine that replaces a node either lifts
+ * the fence itself, or is enrolled with the fence lifted. An agent that only hears of it is thus on the old machine,
+ * and keeps the fence.
+ */
+export function keepingOwnFences(other: AgentRegistry, node: string): AgentRegistry {
+  if (other.fences === undefined) return other;
+  const fences = other.fences.map((record) => {
+    const { lifted, ...fence } = record;
+    return fence.node === node && lifted?.isReplaced === true ? fence : record;
+  });
+  return { ...other, fences };
+}
+
 /**
  * Whether the node has an enrolled agent, which the other agents can tell about a fence. A fence has no effect on a
  * node without an agent.
@@ -392,10 +419,11 @@ export function fenceKey({ node, operation }: Pick<FenceRecord, 'node' | 'operat
   return `${node} ${operation}`;
 }
 
-/** Merges two records of the same fence. If only one says that it was lifted, that record wins. */
+/** Merges two records of the same fence. The record that holds on fewer machines wins. */
 function pickLifted(a: FenceRecord, b: FenceRecord): FenceRecord {
-  if ((a.lifted === undefined) === (b.lifted === undefined)) return breakTie(a, b);
-  return a.lifted === undefined ? b : a;
+  const rankOf = ({ lifted }: FenceRecord) => (lifted === undefined ? 0 : 2 - Number(lifted.isReplaced === true));
+  if (rankOf(a) === rankOf(b)) return breakTie(a, b);
+  return rankOf(a) > rankOf(b) ? a : b;
 }
 
 function pickWithdrawn(a: FormerMemberRecord, b: FormerMemberRecord): FormerMemberRecord {

@@ -9,6 +9,7 @@ import {
   type ApiServerRecord,
   type AgentRegistry,
   activeFences,
+  fencesOfReplacedNode,
 } from '../../../core/cluster/access/register.ts';
 import { mayHaveEtcdMachines } from '../../../core/cluster/view/etcd-machines.ts';
 import { nodeByAddress, type NodeAddresses } from '../../../core/cluster/view/node-of-member.ts';
@@ -275,8 +276,8 @@ function reusesFencedNodeName(registry: AgentRegistry, addedNodes: readonly stri
 }
 
 /**
- * Lifts the fences of replacement machines. Fences apply by node name, but a reinstalled machine with the same name may
- * run a member that the quorum depends on. A fence is lifted only if another node, neither new nor fenced, lists the
+ * Lifts the fences of machines that have joined etcd under a fenced node's name before they got an agent. An agent can
+ * tell by itself only that its machine is empty, and would stop a member that the quorum may depend on. A fence is lifted only if another node, neither new nor fenced, lists the
  * machine's member in the same cluster. A member that was left out of the cluster is never listed there. Pure.
  */
 export function unfenceReplacedMachines(
@@ -294,9 +295,6 @@ export function unfenceReplacedMachines(
         etcdClusterId === nodeReply?.etcdClusterId && listedMembers.some(({ id }) => id === nodeReply.memberId),
     );
   };
-  const liftRecord = { at: liftedAt.toISOString(), by: 'install: a new machine, with a member of the current cluster' };
-  const fences = currentFences
-    .filter(({ node }) => addedNodes.includes(node) && isInCluster(node))
-    .map((fence) => ({ ...fence, lifted: liftRecord }));
+  const fences = addedNodes.filter(isInCluster).flatMap((node) => fencesOfReplacedNode(registry, node, liftedAt));
   return mergeRegistries(registry, { ...emptyRegistry, fences });
 }

@@ -1,6 +1,5 @@
 /** Brings back a control-plane node that kubeadm had set up, and that was reinstalled or reset. See DESIGN.md. */
 import { isIP } from 'node:net';
-import { activeFences } from '../../../core/cluster/access/register.ts';
 import { formerMemberOn } from '../../../core/cluster/view/bare-machines.ts';
 import { memberApi } from '../../../core/api/routes/members.ts';
 import { inLines, type AdviceStep, type Message } from '../../../core/base/errors/advice.ts';
@@ -152,16 +151,8 @@ export function planKubeadmJoin(
     leader: members.find(({ id }) => id === leader)?.node,
   });
   const viaNodeStates = otherStates.filter((state) => state.node === viaNode.node);
-  const registry = registryOf(from, inspection);
-  const isFenced = registry !== undefined && activeFences(registry).some((fence) => fence.node === node);
   const phases = [
     { ...memberRemovalPhase(viaNode.node, oldMembers), servesNewData: false },
-    createPhase(
-      'lift-fence',
-      'lift the fence of the old machine',
-      isFenced ? [{ node, does: { kind: 'lift-fence', by: origin.by } }] : [],
-      { touches: true },
-    ),
     createPhase('join', `delete the old Node; kubeadm joins through ${from}`, [{ node, does: join }], {
       touches: true,
     }),

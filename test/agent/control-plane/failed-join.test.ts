@@ -1,6 +1,5 @@
 import { expect, test } from '@jest/globals';
-import { findReset } from '../../../agent/control-plane/inspect-control-plane.ts';
-import type { ControlPlaneContext } from '../../../agent/control-plane/observe.ts';
+import { findReset } from '../../../agent/setups/bare-machine.ts';
 import { Failure } from '../../../core/base/errors/failure.ts';
 import { scratchRoot } from '../host/fs/scratch-root.ts';
 
@@ -20,5 +19,5 @@ test.each([
 ])('a node with a manifest for the API server but not for etcd %s', async (_, files, expected) => {
   await using host = await scratchRoot({ ...afterJoin, ...files });
   const etcd = { find: () => Promise.reject(new Failure({ reason: 'etcd-not-found', what: 'found no etcd' })) };
-  expect(await findReset({ root: host.root, etcd } as unknown as ControlPlaneContext)).toEqual(expected);
+  expect(await findReset({ root: host.root, etcd })).toEqual(expected);
 });

@@ -83,6 +83,8 @@ beforeEach(() => {
       all: () => fencedBy,
       ownFences: () => fencedBy,
       put: never,
+      disown: never,
+      onEnrollment: () => undefined,
       onChange: () => undefined,
     },
   });

@@ -25,8 +25,11 @@ const fence: FenceRecord = { node: 'cp3', operation: 'r-2345', at: '2026-11-21T0
 
 let root = '';
 let ended = new AbortController();
+let loop: Promise<void>;
 let fences: FenceRecord[] = [];
 let enrolled = true;
+let isEmpty: () => Promise<boolean>;
+let enroll: () => Promise<void>;
 let change: () => void = () => undefined;
 /** The running components. */
 let running = new Set<string>();
@@ -44,9 +47,13 @@ beforeEach(() => {
   put('/var/lib/kubectl-etcd/.here', '');
   [ended, fences, enrolled, stubborn, left] = [new AbortController(), [], true, '', []];
   whileAsked = () => undefined;
+  isEmpty = () => Promise.resolve(false);
   running = new Set(['etcd', 'kube-apiserver', 'kube-scheduler']);
 });
-afterEach(() => ended.abort());
+afterEach(async () => {
+  ended.abort();
+  await loop;
+});
 
 const put = (path: string, text: string) => putFile(join(root, path), text);
 
@@ -95,12 +102,19 @@ function startAgent(): FenceEnforcer {
     root: host,
     stateDirectory: join(root, 'var/lib/kubectl-etcd'),
     control,
-    fences: { ownFences: () => fences, isEnrolled: () => enrolled, onChange: listen },
+    fences: {
+      ownFences: () => fences,
+      isEnrolled: () => enrolled,
+      onChange: listen,
+      onEnrollment: (task) => void (enroll = task),
+      disown: () => Promise.resolve(void (fences = [])),
+    },
+    isEmptyMachine: () => isEmpty(),
     workloads: async () => discoverNodeWorkloads(await readManifests(host), { root: host, node: 'cp3', others: [] }),
     closeOperation: (operation) => Promise.resolve(void left.push(operation)),
     log: () => undefined,
   });
-  void keeper.run(ended.signal);
+  loop = keeper.run(ended.signal);
   return keeper;
 }
 
@@ -114,6 +128,40 @@ describe('the fence keeper', () => {
     expect(running.size).toBe(3);
     expect(keeper.keptStopped()).toBeUndefined();
     expect(() => keeper.assertNotFenced()).not.toThrow();
+  });
+
+  test("lifts an empty machine's fence before its enrollment ends", async () => {
+    isEmpty = () => Promise.resolve(true);
+    const keeper = startAgent();
+    fences = [fence];
+    await enroll();
+    expect(() => keeper.assertNotFenced()).not.toThrow();
+    expect(keeper.keptStopped()).toBeUndefined();
+  });
+
+  test('lifts the fence of a machine that is reset later, and gives no advice to start its old manifests', async () => {
+    fences = [fence];
+    const keeper = startAgent();
+    await allStopped();
+    isEmpty = () => Promise.resolve(true);
+    await until(() => fences.length === 0);
+    expect(keeper.keptStopped()).toBeUndefined();
+    expect(inFolder('/var/lib/kubectl-etcd')).not.toContain('fence.json');
+  });
+
+  test("enforces the fence if it can't tell whether the machine is empty", async () => {
+    isEmpty = () => Promise.reject(new Error('input/output error'));
+    fences = [fence];
+    startAgent();
+    await allStopped();
+    expect(fences).toEqual([fence]);
+  });
+
+  test('deletes the record that 0.4.0 has left on a reinstalled machine', async () => {
+    put('/var/lib/kubectl-etcd/fence.json', JSON.stringify({ operation: 'r-2345', workloads: [], lifted: true }));
+    const keeper = startAgent();
+    await until(() => !inFolder('/var/lib/kubectl-etcd').includes('fence.json') && keeper.keptStopped() === undefined);
+    expect(running.size).toBe(3);
   });
 
   test('reports the first of two fences, and closes what either has left open', async () => {

@@ -21,7 +21,15 @@ test("a new agent begins no step until its attempt to copy etcd's programs has e
     log: () => undefined,
     etcd: { find: fail, endpoint: fail, process: fail, logs: () => [] as never },
     requestPeer: () => Readable.from([Buffer.from(snapshot)]),
-    fences: { isEnrolled: () => false, all: () => [], ownFences: () => [], put: fail, onChange: () => undefined },
+    fences: {
+      isEnrolled: () => false,
+      all: () => [],
+      ownFences: () => [],
+      put: fail,
+      disown: fail,
+      onEnrollment: () => undefined,
+      onChange: () => undefined,
+    },
   });
   const plan = planWith('r-2222', 'a!: n1');
   await operations.store.begin(plan);

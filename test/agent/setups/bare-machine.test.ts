@@ -1,5 +1,5 @@
 import { expect, test } from '@jest/globals';
-import { findBareMachine } from '../../../agent/setups/bare-machine.ts';
+import { findBareMachine, isEmptyMachine } from '../../../agent/setups/bare-machine.ts';
 import { Failure } from '../../../core/base/errors/failure.ts';
 import { scratchRoot } from '../host/fs/scratch-root.ts';
 
@@ -25,4 +25,24 @@ test.each<[string, Record<string, string>, boolean]>([
 test("a machine isn't bare if its processes can't be seen", async () => {
   await using host = await scratchRoot({ '/etc/hostname': 'etcd2\n' });
   expect(await findBareMachine(notFound, host.root)).toBeUndefined();
+});
+
+const kubelet = { '/etc/systemd/system/kubelet.service': '[Service]\nExecStart=/usr/bin/kubelet\n' };
+const joined = { ...kubelet, '/etc/kubernetes/kubelet.conf': 'x', '/etc/kubernetes/pki/ca.crt': 'x' };
+const data = { '/var/lib/etcd/member/snap/db': 'x' };
+
+test.each<[string, Record<string, string>, boolean]>([
+  ['only an operating system', {}, true],
+  ['a new kubelet, and a folder of backups', { ...kubelet, '/mnt/etcd-backups/a.db': 'x' }, true],
+  ['a new kubelet, and the old data disk', { ...kubelet, ...data }, false],
+  ['its manifests moved away', { ...joined, ...data }, false],
+  ['its manifests moved away, and its data disk unmounted', joined, false],
+])('tells whether a machine with %s is empty', async (_, files, isEmpty) => {
+  await using host = await scratchRoot({ ...freshSystem, ...files });
+  expect(await isEmptyMachine({ root: host.root, etcd: { find: () => Promise.reject(notFound) } })).toBe(isEmpty);
+});
+
+test("a machine that is set up to run etcd isn't empty, even if no data is in sight", async () => {
+  await using host = await scratchRoot(freshSystem);
+  expect(await isEmptyMachine({ root: host.root, etcd: { find: () => Promise.resolve({}) } })).toBe(false);
 });

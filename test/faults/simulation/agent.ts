@@ -152,6 +152,8 @@ export class Agent {
       await this.#world.clock.sleep(5);
       return this.#spread();
     },
+    disown: () => Promise.reject(new Error('no simulated machine is reinstalled')),
+    onEnrollment: () => undefined,
     onChange: (listener) => this.#listeners.push(listener),
   };
 

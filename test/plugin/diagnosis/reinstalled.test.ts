@@ -1,6 +1,6 @@
 /** Tests what doctor does about etcd machines that were reinstalled. */
 import { expect, test } from '@jest/globals';
-import { emptyRegistry } from '../../../core/cluster/access/register.ts';
+import { emptyRegistry, fencesOfReplacedNode } from '../../../core/cluster/access/register.ts';
 import type { NodeDetails } from '../../../core/base/protocol/inspection.ts';
 import type { InspectedNode } from '../../../plugin/cluster/cluster.ts';
 import { reportRemedy } from '../../../plugin/diagnosis/remedy.ts';
@@ -82,15 +82,23 @@ test("a bare machine that isn't in --ssh is only advised", () => {
   expect(advice).toContain('member replace cp3 --ssh');
 });
 
-test.each<[string, string, Partial<NodeDetails>, string[]]>([
-  ['comes back after a recovery', 'v-2345', {}, ['member replace cp2 --ssh ssh-2']],
-  ['comes back after a restore that fenced it', 'r-2345', { fencedBy: 'r-2345' }, ['member replace cp2 --ssh ssh-2']],
-  ['stays out if someone removed its member', 'm-2345', {}, []],
-])('a bare machine without a member %s', (_, operation, more, expected) => {
+test.each<[string, string, string[]]>([
+  ['comes back after a recovery', 'v-2345', ['member replace cp2 --ssh ssh-2']],
+  ['comes back after a restore', 'r-2345', ['member replace cp2 --ssh ssh-2']],
+  ['stays out if someone removed its member', 'm-2345', []],
+])('a bare machine without a member %s', (_, operation, expected) => {
   const formerMembers = [
     { ...listed(names)[1], node: 'cp2', name: 'member-2', peerUrls: [], operation, at: inDays(0) },
   ];
   const access = { node: 'cp1', listening: true, register: { ...emptyRegistry, formerMembers } };
-  const changes = [running(0, ['member-1']), { ...bare(1), ...more }, bare(2)];
+  const changes = [running(0, ['member-1']), bare(1), bare(2)];
   expect(diagnosisOf(changes, [{ access }]).remedies).toEqual(expected);
+});
+
+test('a bare machine comes back if only its fence shows that it had a member', () => {
+  const fence = { node: 'cp2', operation: 'r-2345', at: inDays(0), by: 'anna' };
+  const fences = fencesOfReplacedNode({ fences: [fence] }, 'cp2', new Date());
+  const access = { node: 'cp1', listening: true, register: { ...emptyRegistry, fences } };
+  const { remedies } = diagnosisOf([running(0, ['member-1']), bare(1), bare(2)], [{ access }]);
+  expect(remedies).toEqual(['member replace cp2 --ssh ssh-2']);
 });

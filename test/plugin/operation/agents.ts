@@ -43,6 +43,8 @@ const noFences: FencedNodeRegistry = {
   all: () => [],
   ownFences: () => [],
   put: () => Promise.reject(new Error('nobody is fenced here')),
+  disown: () => Promise.reject(new Error('nobody is fenced here')),
+  onEnrollment: () => undefined,
   onChange: () => undefined,
 };
 

@@ -40,6 +40,8 @@ function startAgent(stateDirectory: string): { backups: BackupService; connectio
     all: () => [],
     ownFences: () => [],
     put: nobody,
+    disown: nobody,
+    onEnrollment: () => undefined,
     onChange: () => undefined,
   };
   const operations = new NodeOperationService({

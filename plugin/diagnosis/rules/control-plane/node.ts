@@ -58,7 +58,9 @@ export const nodeResetRule: Rule = (cluster) => {
     const member = members.find((candidate) => candidate.node === name);
     const isMember = member !== undefined;
     const formerMember = formerMemberOf(node, cluster);
-    const hadMember = isMember || (formerMember !== undefined && replacesClusterData(formerMember.operation));
+    const hadMember =
+      isMember ||
+      (formerMember === undefined ? wasLeftOut(name, cluster) : replacesClusterData(formerMember.operation));
     if (controlPlane?.wasReset !== true && (details.bare === undefined || !hadMember)) return [];
     const isEtcdMachine = isExternal && hadMember;
     const summary = isEtcdMachine ? `${name} has no etcd, as after a reinstall` : describeReset([node]);
@@ -111,6 +113,11 @@ export const nodeResetRule: Rule = (cluster) => {
 
 function formerMemberOf({ name, details }: ReachableNode, { nodes }: Cluster) {
   return nodes.flatMap(({ access }) => formerMemberOn(name, access?.register, details.bare?.addresses) ?? []).at(0);
+}
+
+/** A restore that is resumed without a node records no former member, but only a fence. */
+function wasLeftOut(name: string, { nodes }: Cluster): boolean {
+  return nodes.some(({ access }) => access?.register.fences?.some(({ node }) => node === name));
 }
 
 function kubeadmNodeSteps(

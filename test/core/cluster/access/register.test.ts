@@ -72,7 +72,10 @@ const registers: fc.Arbitrary<AgentRegistry> = fc
           operation: fc.constantFrom('r-2345', 'r-2346'),
           at: day,
           by: fc.constantFrom('anna', 'ben'),
-          lifted: fc.record({ at: day, by: fc.constant('ben') }),
+          lifted: fc.record(
+            { at: day, by: fc.constant('ben'), isReplaced: fc.constant(true as const) },
+            { requiredKeys: ['at', 'by'] },
+          ),
         },
         { requiredKeys: ['node', 'operation', 'at', 'by'] },
       ),
