@@ -29,10 +29,10 @@ export function reportRemedy(remedy: Remedy) {
 
 /**
  * The order in which `--fix` repairs faults of equal severity. Each stage depends on the earlier ones: a new
- * certificate can't be tested on a component that doesn't start, and data can't be copied to a node whose address is
- * wrong. Repairs that aren't listed come last.
+ * certificate can't be tested on a component that doesn't start, data can't be copied to a node whose address is wrong,
+ * and a joining machine gets the cluster's address from what is published. Repairs that aren't listed come last.
  */
-const repairOrder: readonly Repair['kind'][] = ['fence', 'config-repair', 'renew', 'readdress'];
+const repairOrder: readonly Repair['kind'][] = ['fence', 'config-repair', 'renew', 'readdress', 'publish'];
 
 export function sortByRepairOrder(remedies: readonly Remedy[]): Remedy[] {
   return [

@@ -5,6 +5,7 @@ import type { Reason } from '../../../core/base/errors/reasons.ts';
 import { withAdvice } from '../../../plugin/diagnosis/finding.ts';
 import { type Look, nextStep, remainingFindings, type Round, type Step } from '../../../plugin/diagnosis/next-step.ts';
 import type { Remedy } from '../../../plugin/diagnosis/remedy.ts';
+import { justifiedBy } from '../../../plugin/repairs/justification.ts';
 import { repairArguments, repairStep } from '../../../plugin/repairs/repair.ts';
 import { controlPlaneOf, edited } from '../repairs/config-repair/control-planes.ts';
 import { inspected } from './inspections.ts';
@@ -269,4 +270,12 @@ test('the last report advises neither what has failed, nor what would fail in th
     'member start cp2',
     'doctor --fix',
   ]);
+});
+
+test("publishes the cluster's address before a machine joins", () => {
+  const look = seeing([
+    { kind: 'replace', node: 'cp3', because: justifiedBy('data-missing', '') },
+    { kind: 'publish' },
+  ]);
+  expect(inWords(nextStep(look, [], { mayLoseData: false }))).toBe('plan certs publish');
 });
