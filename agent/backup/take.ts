@@ -43,6 +43,7 @@ import { seriesOf, type BackupHistoryKeeper, type PendingBackup } from './histor
 import { fileInUseKey } from './node-stores.ts';
 import type { StoredSnapshot } from './retain.ts';
 import { SnapshotRecordReader } from './snapshot-records.ts';
+import { settingVersionsOf } from './unsaved-settings.ts';
 
 export interface TakeBackupOptions {
   readonly node: string;
@@ -58,7 +59,7 @@ export interface TakeBackupOptions {
   /** If set, a recovery bundle of this host's files is stored with the snapshot. */
   readonly bundleSource?: BundleSource | undefined;
   /** Reaches the machines of an external etcd, whose files belong in that bundle too. */
-  readonly peers?: Pick<InstallationClient, 'askEach'> | undefined;
+  readonly peers?: Pick<InstallationClient, 'askEach' | 'register'> | undefined;
   /** Identifies this cluster's earlier snapshots, which the new one is compared with. */
   readonly owner: SnapshotOwner;
   readonly knownBackups: KnownBackups;
@@ -394,6 +395,8 @@ export async function writeRecoveryBundle(options: {
 }): Promise<{ readonly bundle: NonNullable<SnapshotManifest['bundle']>; readonly lacks: readonly string[] }> {
   const { store, encryptTo, at, source, peers, node, signal } = options;
   const name = recoveryBundleFileName(options.name);
+  // Read these first, so that the bundle's settings are at least as new.
+  const settings = peers && settingVersionsOf(peers.register());
   const collectedFiles = await collectSettledBundle(source, node, signal);
   const files = bytesByPath(collectedFiles);
   const etcd = peers && hasExternalEtcd(files) ? await fetchEtcdMachines(peers, encryptTo, signal) : undefined;
@@ -416,7 +419,8 @@ export async function writeRecoveryBundle(options: {
     const whyIncomplete = others.length === 0 ? defect : `${defect} (and ${others.length} more)`;
     const hasAllFiles = whyIncomplete === undefined ? undefined : assessBackup(files).defects.length === 0;
     const caKeys = mergeCaKeys([listCaKeys(files), ...(etcd?.caKeys ?? [])]);
-    const bundle = { name, ...stored, caKeys, ...omitUndefined({ scope, whyNoKeys, whyIncomplete, hasAllFiles }) };
+    const findings = { scope, whyNoKeys, whyIncomplete, hasAllFiles, settings };
+    const bundle = { name, ...stored, caKeys, ...omitUndefined(findings) };
     return { bundle, lacks: [...why, ...warnings] };
   } catch (error) {
     await store.delete(name, AbortSignal.timeout(10_000)).catch(() => undefined);

@@ -5,6 +5,7 @@ import { clockSkewToleranceMs } from '../../../core/data/snapshot/taken-at.ts';
 import type { BackupService } from '../backup-service.ts';
 import { sleepFor } from '../schedule/pause-until.ts';
 import { backupNodeOrder } from '../node-order.ts';
+import { whySettingsAreUnsaved } from '../unsaved-settings.ts';
 
 const checkIntervalMs = 5 * 60_000;
 /** How long each node waits for the previous node to start the backup. */
@@ -20,7 +21,7 @@ export type TakeFullBackup = (isWanted: () => Promise<boolean>) => Promise<void>
 
 /**
  * Watches one schedule's store, and takes a full backup as soon as the newest chain can't be trusted or decrypted, or
- * no longer matches the cluster. Increments continue meanwhile.
+ * no longer matches the cluster or the agents' settings. Increments continue meanwhile.
  */
 export class BackupChainMonitor {
   readonly #backups: BackupService;
@@ -86,7 +87,10 @@ export class BackupChainMonitor {
     if (this.#backups.needsKeys(this.#schedule)) await bundleKeys.refresh(signal);
     const peers = await this.#backups.peers(signal);
     checks.peerDrills = peers.flatMap(({ state }) => state.runs.filter(({ kind }) => kind === 'drill'));
-    const { needsFull, isInFuture, bundleDefect, newestFull } = await checks.check(this.#schedule, signal);
+    const check = await checks.check(this.#schedule, signal);
+    const { isInFuture, bundleDefect, newestFull } = check;
+    const registry = this.#backups.dependencies.installation.register();
+    const needsFull = check.needsFull ?? (newestFull && whySettingsAreUnsaved(newestFull, this.#schedule, registry));
     if (this.#schedule.paused === true) return undefined;
     // Don't replace a future-dated backup while the nodes' clocks disagree. Each node would keep replacing the others'
     // backups.

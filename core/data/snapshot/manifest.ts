@@ -204,6 +204,8 @@ const manifestFieldsSchema = v.object({
       scope: v.optional(backupScope),
       /** Older versions don't record this. */
       caKeys: v.optional(bundleCaKeys),
+      /** The version of each of the agents' settings in the bundle, such as `schedule/main`. Absent in older backups. */
+      settings: v.optional(v.record(v.string(), nonNegativeInt)),
     }),
   ),
   /** The schedule and the tick (RFC 3339, UTC) that the backup was taken for. */

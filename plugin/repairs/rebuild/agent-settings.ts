@@ -104,7 +104,13 @@ export async function updateAgentSettings(
   // backup's bundle.
   for (const schedule of readSchedules(registry).schedules) {
     const newestBackup = backupsSinceSettings.find(({ manifest }) => manifest.schedule?.name === schedule.name);
-    if (newestBackup !== undefined) registry = withRecipientsOf(newestBackup.manifest, schedule, registry);
+    if (newestBackup === undefined) continue;
+    registry = withRecipientsOf(newestBackup.manifest, schedule, registry);
+    if ((newestBackup.manifest.schedule?.versions?.schedule ?? 0) > schedule.version) {
+      doubts.push(
+        `schedule ${schedule.name} was changed after the newest bundle, and comes back without that change, which may concern its increments or drills. Check it after the rebuild: kubectl etcd schedule list`,
+      );
+    }
   }
 
   const hasLaterCa =

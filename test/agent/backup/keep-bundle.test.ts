@@ -5,6 +5,7 @@ import { expect, jest, test } from '@jest/globals';
 import { generateIdentity, identityToRecipient } from 'age-encryption';
 import { bytesByPath, type BundleSource } from '../../../agent/backup/collect-bundle.ts';
 import { writeRecoveryBundle } from '../../../agent/backup/take.ts';
+import { emptyRegistry } from '../../../core/cluster/access/register.ts';
 import { deleteSnapshot } from '../../../agent/backup/retain.ts';
 import { assessBackup } from '../../../core/backups/bundle/assess-backup.ts';
 import { readBundle } from '../../../core/backups/bundle/bundle.ts';
@@ -170,7 +171,7 @@ test("includes the bundles of an external etcd's machines, and records that the 
     encryptTo: [await identityToRecipient(identity)],
     at: new Date(),
     source: { root: scratch.root, ...noOperation },
-    peers: { askEach: () => Promise.resolve(replies) },
+    peers: { askEach: () => Promise.resolve(replies), register: () => emptyRegistry },
     node: 'cp1',
     signal,
   });

@@ -6,7 +6,7 @@ import { expect, jest, test } from '@jest/globals';
 import { bundleFiles } from '../../../core/backups/bundle/bundle-files.ts';
 import { putFile } from '../../../support/local/put-file.ts';
 import { quickDisk } from './quick-disk.ts';
-import { dayMs, hourMs } from './simulated-time.ts';
+import { dayMs, hourMs, minuteMs } from './simulated-time.ts';
 
 jest.unstable_mockModule('node:fs/promises', () => ({ ...files, ...quickDisk }));
 const { makeKeys } = await import('./play.ts');
@@ -46,4 +46,24 @@ test('the verdict is red while rebuild would refuse the bundle, and the agents r
   await world.afterEvent();
   await world.pass(hourMs);
   expect(judge.verdict?.verdict).toBe('restorable');
+});
+
+test('a change of settings is saved by one full backup, within minutes', async () => {
+  const [storeKey] = await makeKeys();
+  using world = new worlds.World(await makeKeys(), { cron: '0 0 * * *', keep: { last: 5 }, storeKey, withPki: true });
+  const { production, ledger } = world;
+  for (const { stateDirectory } of production.machines) {
+    for (const [file, bytes] of bundleFiles()) putFile(join(stateDirectory, 'root', file), bytes);
+  }
+  await world.install();
+  await world.pass(dayMs - (world.time.nowMs % dayMs) + hourMs);
+  const count = ledger.backups.length;
+
+  await production.change({ schedule: { ...production.settings.schedule, keep: { last: 6 } } });
+  await world.pass(2 * minuteMs);
+  const savedVersions = () => ledger.backups.slice(count).map(({ manifest }) => manifest.bundle?.settings);
+  const expected = [expect.objectContaining({ [`schedule/${production.settings.schedule.name}`]: 2 })];
+  expect(savedVersions()).toEqual(expected);
+  await world.pass(3 * hourMs);
+  expect(savedVersions()).toEqual(expected);
 });

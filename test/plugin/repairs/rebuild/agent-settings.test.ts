@@ -64,7 +64,13 @@ const filesOf = (registry: AgentRegistry) =>
     [`${accessStateFolder}/ca.key`, Buffer.from(authority.key)],
   ]);
 
-async function fridaysBackup({ isByNode = true, ca = authority, name = prod.name, isSwapped = false } = {}) {
+async function fridaysBackup({
+  isByNode = true,
+  ca = authority,
+  name = prod.name,
+  isSwapped = false,
+  version = 1,
+} = {}) {
   const encryptTo = [newKey.recipient];
   const files = Readable.from([...filesOf(friday)].map(([path, bytes]) => ({ path, bytes, mode: 0o600 })));
   const bytes = await buffer(encodeBundle(files, { encryptTo, at: new Date() }).bytes);
@@ -74,7 +80,7 @@ async function fridaysBackup({ isByNode = true, ca = authority, name = prod.name
     time: daysAgo(1),
     bundle: file,
     stored: { ...file, compress: 'zstd', encryptTo },
-    schedule: { name: 'main', tick: daysAgo(1) },
+    schedule: { name: 'main', tick: daysAgo(1), versions: { schedule: version, store: 2, storeName: 'main' } },
   };
   const { key, publicKey } = generatePemKeyPair();
   const { certificate } = issueCertificate({
@@ -126,6 +132,11 @@ test('takes the recipients from the manifest if its bundle is unreadable, and wa
   const doubted = { ...withNewKey, doubts: [expect.stringContaining('cannot read the newer bundle')] };
   expect(await rebuilt({ entries: await fridaysBackup(), identities: [oldKey.identity] })).toEqual(doubted);
   expect(await rebuilt({ entries: await fridaysBackup({ isSwapped: true }) })).toEqual(doubted);
+});
+
+test('warns if a later backup shows a change of the schedule that no bundle has', async () => {
+  const { doubts } = await rebuilt({ entries: await fridaysBackup({ version: 2, isSwapped: true }) });
+  expect(doubts).toContainEqual(expect.stringMatching(/^schedule main was changed after the newest bundle/));
 });
 
 test("ignores a backup that an access file has signed, and another cluster's", async () => {
