@@ -11,7 +11,7 @@ import {
   type EndpointChange,
   type FormerControlPlane,
 } from '../../core/base/protocol/certificates.ts';
-import { hostOf, isLoopback } from '../../core/base/network/url.ts';
+import { endpointOf, hostOf, isLoopback } from '../../core/base/network/url.ts';
 import type { HostNode } from '../host/fs/root.ts';
 import { readManifests } from '../runtime/manifest-directory.ts';
 import { findApiServer } from './api-server.ts';
@@ -91,11 +91,6 @@ export async function readClusterInfo(api: KubernetesClient, host: HostNode): Pr
     endpoint: hasMoved ? { from: publishedEndpoint, to: adminEndpoint } : undefined,
     former: parsed.output.metadata.annotations?.[annotationKey],
   };
-}
-
-/** A server's `HOST:PORT`. Unlike `URL`, this keeps the port 443, which kubeadm doesn't default to. */
-export function endpointOf(server: string): string {
-  return server.replace(/^https:\/\/|\/$/g, '');
 }
 
 /** Publishes this control plane, and records the former one, in a single write. */

@@ -159,14 +159,14 @@ export async function findFormerControlPlane(
 /** @throws {Failure} `api-server-not-ready`. */
 export async function reportPublication(host: HostNode, signal: AbortSignal): Promise<PublicationReport> {
   const api = await connect(host, signal);
-  const { outdatedAuthority, endpoint, former } = (await readClusterInfo(api, host)) ?? {};
+  const { outdatedAuthority, endpoint, former, server } = (await readClusterInfo(api, host)) ?? {};
   const outdatedNow: PublicationReport['outdated'] = [
     ...(outdatedAuthority === undefined ? [] : (['ca', 'tokens'] as const)),
     ...(endpoint === undefined ? [] : (['endpoint'] as const)),
   ];
   const outdated = [...new Set([...outdatedNow, ...(former?.pending ?? [])])];
   const wasReplaced = former !== undefined && former.authorities.length + former.servers.length > 0;
-  const report = { outdated, wasReplaced, ...omitUndefined({ endpoint }) };
+  const report = { outdated, wasReplaced, ...omitUndefined({ endpoint, server }) };
   if (outdated.length === 0 && !wasReplaced) return { ...report, controlPlane: [], cutOff: [] };
   const sinceMs =
     outdatedNow.length > 0 || former === undefined ? Date.now() - silentAfterMs : Date.parse(former.replacedAt);
@@ -183,7 +183,7 @@ export async function reportPublication(host: HostNode, signal: AbortSignal): Pr
     endpoint !== undefined &&
     reportingNodes.some(({ addresses }) => addresses.includes(hostOf(`https://${endpoint.from}`)));
   if (isPeerAddress && !isPending && outdatedAuthority === undefined) {
-    return { outdated: [], wasReplaced, controlPlane: controlPlaneNodes, cutOff: cutOffNodes };
+    return { outdated: [], wasReplaced, server, controlPlane: controlPlaneNodes, cutOff: cutOffNodes };
   }
   const mayBeIntended =
     !isPending &&

@@ -1,4 +1,4 @@
-import { caIdentitiesInEtcdValue } from '../cluster/certificates/cluster-authorities.ts';
+import { caIdentitiesInEtcdValue, serverInEtcdValue } from '../cluster/certificates/cluster-authorities.ts';
 import { lastSnapshotRevision } from '../data/compare/compare-snapshot.ts';
 import { damageFromError } from '../data/database/check-pages.ts';
 import { type FileGmac, newGmacKey } from '../data/database/gmac.ts';
@@ -56,6 +56,8 @@ export interface SnapshotFacts extends Digest {
   readonly clusterUid: string | undefined;
   /** The Kubernetes CAs that the snapshot's ConfigMaps publish, each as its `caIdentityOf`. */
   readonly authorities?: readonly string[];
+  /** The URL of the API servers in the snapshot's cluster-info. */
+  readonly server?: string | undefined;
   readonly contents?: DatabaseContents;
   /** Such as `1.34.3`; undefined if the objects don't show it, or an older agent examined the snapshot. */
   readonly kubernetesVersion?: string | undefined;
@@ -164,6 +166,7 @@ class ObjectFactCollector {
   readonly #webhooks: string[] = [];
   readonly #tokenHashes: string[] = [];
   readonly #authorities: string[] = [];
+  #server: string | undefined;
   #hasAgents = false;
   #hasKubeadmConfig = false;
   #bindsKubeletClient = false;
@@ -181,6 +184,7 @@ class ObjectFactCollector {
     if (key === kubeSystemKey) this.#clusterUid = uidOf(value);
     if (key.startsWith(nodeKeyPrefix)) this.#clusterApi ??= clusterApiOwnerOf(value);
     this.#authorities.push(...caIdentitiesInEtcdValue(key, value));
+    this.#server ??= serverInEtcdValue(key, value);
     this.#hasAgents ||= key.startsWith(agentDaemonSetKeyPrefix);
     this.#hasKubeadmConfig ||= key === kubeadmConfigKey;
     // Match the binding by its key as well as by its subject, because the value may be encrypted.
@@ -204,6 +208,7 @@ class ObjectFactCollector {
       clusterUid: this.#clusterUid,
       clusterApi: this.#clusterApi,
       authorities: this.#authorities,
+      server: this.#server,
       hasAgents: this.#hasAgents,
       pendingReleases: this.#releases.total(),
       hasKubeadmConfig: this.#hasKubeadmConfig,

@@ -88,6 +88,7 @@ const snapshotFactsSchema = v.object({
   tokenHashes: stringList,
   clusterUid: optionalText,
   authorities: stringList,
+  server: v.optional(v.string()),
   kubernetesVersion: v.optional(v.string()),
   bindsKubeletClient: v.optional(v.boolean()),
   clusterApi: v.optional(clusterApiOwner),

@@ -21,3 +21,8 @@ export function sortLoopbackLast(urls: readonly string[]): string[] {
 export function hostAndPort(url: string): string {
   return URL.canParse(url) ? new URL(url).host : url;
 }
+
+/** A server's `HOST:PORT`. Unlike `URL`, this keeps the port 443, which kubeadm doesn't default to. */
+export function endpointOf(server: string): string {
+  return server.replace(/^https:\/\/|\/$/g, '');
+}

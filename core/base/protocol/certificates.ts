@@ -29,6 +29,8 @@ export const publicationReport = v.object({
   /** Which of a former control plane's CA, tokens and endpoint still appear in the cluster's objects. */
   outdated: formerControlPlane.entries.pending,
   endpoint: v.optional(endpointChange),
+  /** The URL in cluster-info. Absent unless kubeadm has set up the cluster. */
+  server: v.optional(v.string()),
   /** Whether a former control plane had another CA or address. */
   wasReplaced: v.boolean(),
   /**

@@ -39,3 +39,12 @@ export function caIdentitiesInEtcdValue(key: string, value: Buffer): string[] {
   const decoded = decodeObject(value);
   return 'object' in decoded ? caIdentitiesInPemBundle(getStringAtPath(decoded.object, 'data', entry) ?? '') : [];
 }
+
+/** The URL of the API servers, if the etcd value is kubeadm's ConfigMap cluster-info. */
+export function serverInEtcdValue(key: string, value: Buffer): string | undefined {
+  if (key !== '/registry/configmaps/kube-public/cluster-info') return undefined;
+  const decoded = decodeObject(value);
+  const kubeconfig = 'object' in decoded ? getStringAtPath(decoded.object, 'data', 'kubeconfig') : undefined;
+  const [, server] = /^\s*server: *["']?(https:\/\/[^\s"']{1,300})/m.exec(kubeconfig ?? '') ?? [];
+  return server !== undefined && URL.canParse(server) ? server : undefined;
+}

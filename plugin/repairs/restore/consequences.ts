@@ -3,6 +3,7 @@ import type { Message } from '../../../core/base/errors/advice.ts';
 import type { SnapshotFacts } from '../../../core/backups/examine.ts';
 import type { DataLossDocument } from '../../../core/data/compare/compare-snapshot.ts';
 import { advise } from '../../../core/base/errors/failure.ts';
+import type { EndpointChange } from '../../../core/base/protocol/certificates.ts';
 import type { ClusterApiOwner } from '../../../core/data/kubernetes/cluster-api.ts';
 import type { Plan } from '../../../core/cluster/operation/plan.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
@@ -53,6 +54,7 @@ export interface RestoreTargets {
 export interface RestoreFindings extends RestoreSurvey, RestoreTargets {
   readonly revisionBump: ReturnType<typeof chooseRestoreRevisionBump>;
   readonly dataLoss: DataLossDocument;
+  readonly addressChange?: EndpointChange | undefined;
   readonly clusterApi?: ClusterApiOwner | undefined;
 }
 
@@ -95,6 +97,7 @@ export function assessConsequences(findings: RestoreFindings, salvagedNode: stri
     snapshot,
     isOurs: verdict.owner === 'ours',
     nodeStates: restoredStates,
+    addressChange: findings.addressChange,
     keep: [...connection.nodes.map(({ name }) => name), ...leftOut.map(({ node }) => node)],
   });
 

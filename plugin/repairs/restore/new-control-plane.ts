@@ -1,6 +1,7 @@
-/** The last steps of a restore onto a control plane that didn't write the snapshot. Pure. */
+/** The last steps of a restore onto a control plane whose keys or address differ from those in the snapshot. Pure. */
 import type { SnapshotFacts } from '../../../core/backups/examine.ts';
 import { advise } from '../../../core/base/errors/failure.ts';
+import type { EndpointChange } from '../../../core/base/protocol/certificates.ts';
 import { kubeletClientGrant } from '../../../core/data/kubernetes/grants.ts';
 import type { NodeState } from '../../../core/cluster/operation/messages.ts';
 import type { Phase, Plan, StepOfKind } from '../../../core/cluster/operation/plan.ts';
@@ -15,6 +16,10 @@ export interface Publication {
   readonly step: PublishStep;
   /** Whether the control plane's CA is known to differ from the CA in the restored objects. */
   readonly hasNewCa: boolean;
+  /** Set if the snapshot has another address for the API servers than the cluster has now. */
+  readonly addressChange?: EndpointChange | undefined;
+  /** Set if that is the only difference. The workers then have all they need. */
+  readonly isOnlyAddress?: boolean;
 }
 
 export const newTokensEffect =
@@ -64,12 +69,13 @@ export function planPublication(
   };
 }
 
-/** Undefined for an ordinary restore: the snapshot is from this cluster, and has its CA. */
+/** Undefined for an ordinary restore: the snapshot is from this cluster, and has its CA and its address. */
 export function publicationAfterRestore(input: {
   readonly snapshot: Pick<SnapshotFacts, 'authorities' | 'clusterUid'>;
   readonly isOurs: boolean;
   readonly nodeStates: readonly NodeState[];
   readonly keep: readonly string[];
+  readonly addressChange?: EndpointChange | undefined;
 }): Publication | undefined {
   const { authorities = [], clusterUid } = input.snapshot;
   const controlPlaneCas = input.nodeStates.flatMap(({ kubernetesCas }) => kubernetesCas ?? []);
@@ -77,9 +83,13 @@ export function publicationAfterRestore(input: {
     controlPlaneCas.length > 0 &&
     authorities.length > 0 &&
     !authorities.some((authority) => controlPlaneCas.includes(authority));
-  if (clusterUid === undefined || (input.isOurs && !hasNewCa)) return undefined;
+  const { addressChange } = input;
+  const isOnlyAddress = input.isOurs && !hasNewCa;
+  if (clusterUid === undefined || (isOnlyAddress && addressChange === undefined)) return undefined;
   const publication = planPublication(input.nodeStates, input.keep);
-  return publication && { ...publication, hasNewCa };
+  if (publication === undefined) return undefined;
+  const step = { ...publication.step, ...(addressChange && { endpoint: addressChange.to }) };
+  return { ...publication, step, hasNewCa, addressChange, isOnlyAddress };
 }
 
 export function publicationWarnings(publication: Publication | undefined, workers: readonly string[]): string[] {

@@ -34,6 +34,7 @@ import {
   type RestoreSurvey,
   type RestoreTargets,
 } from './consequences.ts';
+import { findAddressChange } from './current-address.ts';
 import { chooseDownloadNode, chooseUploadNode, snapshotSender } from './deliver-snapshot.ts';
 import { excludedMachines, nodesByRole } from './api-server-nodes.ts';
 import { chooseRestoreRevisionBump } from './bump.ts';
@@ -169,11 +170,14 @@ async function planFromSurvey(
   const clusterApi =
     (await findClusterApiOwner(connection, inspection.nodeStates, signal)) ??
     (verdict.owner === 'another' ? undefined : snapshot.clusterApi);
-  const findings = { ...survey, ...targets, snapshot: upload.facts, revisionBump, dataLoss, clusterApi };
+  const addressChange = await findAddressChange(snapshot.server, survey, signal);
+  const changes = { revisionBump, dataLoss, clusterApi, addressChange };
+  const findings = { ...survey, ...targets, snapshot: upload.facts, ...changes };
   const consequences = assessConsequences(findings, request.salvagedNode);
   const { originWarning, publication, losses, uncomparedLosses, whyNothingIsLost } = consequences;
   const warnings = [...consequences.warnings, ...uncomparedLosses.map((loss) => `this loses ${loss}`)];
-  if (publication !== undefined) assertWorkersAnswer(connection);
+  const concernsWorkers = publication !== undefined && publication.isOnlyAddress !== true;
+  if (concernsWorkers) assertWorkersAnswer(connection);
 
   // Build and describe the plan.
   const plan = buildPlan(request, { findings, consequences, downloadNode: nodeCopy?.node.name });
@@ -199,7 +203,7 @@ async function planFromSurvey(
     prepareStep: snapshotSender(upload, { connection, plan }, restoreContext.context),
     replan: () => inspectAndPlan(request, restoreContext),
     afterSuccess: async ({ context }, exit) => {
-      if (publication === undefined) return exit;
+      if (!concernsWorkers) return exit;
       return (await reconnectWorkers(connection, context)) === 'failed' ? exitCode.degraded : exit;
     },
   };

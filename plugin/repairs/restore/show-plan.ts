@@ -21,6 +21,7 @@ import { formatAge, formatSize } from '../../report/units.ts';
 import { clusterApiPauseAdvice } from '../cluster-api.ts';
 import { imageEvictionWarnings } from '../image-risk.ts';
 import { describeMixedVersions } from '../mixed-versions.ts';
+import type { Publication } from './new-control-plane.ts';
 import { describeLeftOut } from './node-selection.ts';
 import type { RestorableNode } from './restorable-node.ts';
 import type { SnapshotClusterMatch } from '../../snapshot-source/snapshot-origin.ts';
@@ -38,6 +39,7 @@ interface RestorePreview {
   readonly builtInRoles: readonly string[];
   readonly losesNothing: boolean;
   readonly verdict: SnapshotClusterMatch;
+  readonly publication?: Publication | undefined;
   readonly clusterApi?: ClusterApiOwner | undefined;
 }
 
@@ -69,6 +71,7 @@ function planLines(preview: RestorePreview, phaseLines: readonly string[], reviv
       ? [`  without its history and free space, each node gets ${formatSize(uploadBytes)}`]
       : []),
     '  nothing stops until every node is ready',
+    ...addressLines(preview.publication?.addressChange),
     ...leftOutLines(plan),
     ...describeMixedVersions(nodes).map((line) => `  ${line}`),
     '',
@@ -81,6 +84,10 @@ function planLines(preview: RestorePreview, phaseLines: readonly string[], reviv
     '',
   ]);
   return joinAdvice([lines, clusterApiPauseAdvice(preview.clusterApi, { losesNodes: true })], '');
+}
+
+function addressLines(change: Publication['addressChange']): string[] {
+  return change === undefined ? [] : [`  the cluster keeps its address ${change.to}; the snapshot has ${change.from}`];
 }
 
 function leftOutLines({ leftOut = [], nodes }: Plan): string[] {

@@ -1,10 +1,12 @@
 import { expect, test } from '@jest/globals';
 import { allSteps } from '../../../../core/cluster/operation/plan.ts';
 import type { PublicationReport } from '../../../../core/base/protocol/certificates.ts';
+import { reachableNodes } from '../../../../plugin/cluster/cluster.ts';
 import { formerControlPlaneRule } from '../../../../plugin/diagnosis/rules/workers.ts';
 import { planPublish } from '../../../../plugin/repairs/certs/plan-publish.ts';
+import { chooseAddressChange } from '../../../../plugin/repairs/restore/current-address.ts';
 import { publicationAfterRestore } from '../../../../plugin/repairs/restore/new-control-plane.ts';
-import { inspected } from '../../diagnosis/inspections.ts';
+import { certificate, inspected } from '../../diagnosis/inspections.ts';
 import { nodeStateOf, without } from './facts.ts';
 
 const members = ['cp1', 'cp2'].map((name, at) => ({ id: `${at}`, name, peerUrls: [], learner: false }));
@@ -19,6 +21,45 @@ test.each([
 ])('decides what a restore publishes, given %s', (_, state, isOurs, ca, hasNewCa) => {
   const snapshot = { clusterUid: 'uid', authorities: [ca] };
   expect(publicationAfterRestore({ snapshot, isOurs, nodeStates: [state], keep: [] })?.hasNewCa).toBe(hasNewCa);
+});
+
+const [oldServer, newServer] = ['https://10.0.0.99:6443', 'https://10.0.0.11:6443'];
+const moved = { from: '10.0.0.99:6443', to: '10.0.0.11:6443' };
+
+test("a restore of the cluster's own snapshot keeps the present address, and leaves the workers alone", () => {
+  const snapshot = { clusterUid: 'uid', authorities: ['new'] };
+  expect(
+    publicationAfterRestore({ snapshot, isOurs: true, nodeStates: [node], keep: [], addressChange: moved }),
+  ).toMatchObject({ step: { endpoint: moved.to }, hasNewCa: false, isOnlyAddress: true });
+});
+
+/** Nodes with these servers in admin.conf, and these names in the API server's certificate. */
+function nodesWith(servers: readonly string[], names: string[]) {
+  const { facts, ...certificateReport } = certificate('etcd-server');
+  const changes = servers.map((server) => ({
+    controlPlane: [
+      { ...certificateReport, role: 'admin.conf' as const, kubeconfig: { file: 'admin.conf', server, trusts: [] } },
+      { ...certificateReport, role: 'apiserver' as const, facts: facts && { ...facts, names } },
+    ],
+  }));
+  return reachableNodes(inspected(changes));
+}
+
+type Published = Parameters<typeof chooseAddressChange>[2];
+const outdated: Published = { server: oldServer, outdated: ['endpoint'], endpoint: moved };
+
+test.each<[what: string, adminConf: string[], names: string[], published: Published, to: string | undefined]>([
+  ['nothing has changed', [oldServer], ['10.0.0.99'], { server: oldServer, outdated: [] }, undefined],
+  ['the old address still works', [newServer], ['10.0.0.99'], { server: newServer, outdated: [] }, moved.to],
+  ['an earlier restore brought the old one back', [newServer], [], outdated, moved.to],
+  ['the workers use a proxy', [newServer], [], { ...outdated, mayBeIntended: true }, undefined],
+  ['it is down, and its node has moved', [newServer], ['10.0.0.11'], undefined, moved.to],
+  ['it is down, and has a new name', ['https://api:443'], ['10.0.0.99'], undefined, 'api:443'],
+  ['it is down, and admin.conf bypasses a load balancer', [newServer], ['10.0.0.99'], undefined, undefined],
+  ['it is down, and admin.conf has the loopback address', ['https://127.0.0.1:6443'], [], undefined, undefined],
+  ['it is down, and the nodes disagree', [newServer, 'https://10.0.0.12:6443'], [], undefined, undefined],
+])("finds the cluster's present address if %s", (_, adminConf, names, published, to) => {
+  expect(chooseAddressChange(oldServer, nodesWith(adminConf, names), published)?.to).toBe(to);
 });
 
 const report: PublicationReport = {
