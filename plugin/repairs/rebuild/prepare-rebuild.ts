@@ -1,6 +1,4 @@
 /** Reads the backup and inspects the machines, and refuses or describes the rebuild. Changes nothing. */
-import { readdir } from 'node:fs/promises';
-import { dirname, resolve } from 'node:path';
 import { defaultAgentPort } from '../../../core/cluster/access/names.ts';
 import { listEtcdMachineBundles } from '../../../core/backups/bundle/etcd-machines.ts';
 import { adviceLines, type Message } from '../../../core/base/errors/advice.ts';
@@ -12,7 +10,7 @@ import {
   catchFailure,
   formatFailureSummary,
 } from '../../../core/base/errors/failure.ts';
-import { bundleSuffix } from '../../../core/data/snapshot/store-names.ts';
+import { findBundleStore } from '../../backups/search-bundles.ts';
 import { loadAccessFiles, accessDirectory } from '../../connect/agent/access-directory.ts';
 import { dialAddress } from '../../connect/agent/dial-address.ts';
 import type { CommandContext, ClusterAccessFlags } from '../../connect/context.ts';
@@ -24,7 +22,7 @@ import { assertDisksMounted } from '../../safety/new-data-guards.ts';
 import { combineRefusals } from '../../safety/refusals.ts';
 import type { SnapshotSourceFlags } from '../../snapshot-source/local-snapshot.ts';
 import { readCatalog } from '../../stores/catalog/stored-snapshot.ts';
-import { parseStoreLocation, type SnapshotLocation, type StoreLocation } from '../../stores/location.ts';
+import type { StoreLocation } from '../../stores/location.ts';
 import { connectToStore, findStore, type StoreContext } from '../../stores/store-connections.ts';
 import { withOnlyRecipients, readBundledRegister, updateAgentSettings, type AgentSettings } from './agent-settings.ts';
 import { listBundledStaticPods } from './machine-files.ts';
@@ -272,15 +270,6 @@ async function readCurrentAgentSettings(
   if (settings === undefined || updatedSettings === undefined) return settings;
   const warning = `cannot look for newer settings in the store: ${formatFailureSummary(updatedSettings)}`;
   return { ...settings, doubts: [warning, ...settings.doubts] };
-}
-
-/** The store that contains the bundle, if any. A local folder counts as a store if it has other bundles too. */
-async function findBundleStore(bundle: SnapshotLocation | undefined): Promise<StoreLocation | undefined> {
-  if (bundle?.kind === 'stored') return bundle.storeLocation;
-  if (bundle?.kind !== 'file') return undefined;
-  const folder = resolve(dirname(bundle.file));
-  const names = await readdir(folder).catch(() => []);
-  return names.filter((name) => name.endsWith(bundleSuffix)).length > 1 ? parseStoreLocation(folder) : undefined;
 }
 
 /**

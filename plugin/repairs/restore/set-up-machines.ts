@@ -4,6 +4,7 @@
  */
 import { posix } from 'node:path';
 import { Readable } from 'node:stream';
+import { listCaKeys, tryParseCertificate } from '../../../core/backups/bundle/authorities.ts';
 import { readBundleIndex, type BundledSystemdUnit, type BundleEntry } from '../../../core/backups/bundle/contents.ts';
 import { listEtcdMachineBundles, whyMachineCannotBeSetUp } from '../../../core/backups/bundle/etcd-machines.ts';
 import { filesInComponentFlags, type BundleFiles } from '../../../core/backups/bundle/missing-items.ts';
@@ -13,7 +14,12 @@ import { advise, nothingTouched, refusalFailure, type Failure } from '../../../c
 import type { NodeState } from '../../../core/cluster/operation/messages.ts';
 import { systemdNoStartDropIn } from '../../../core/cluster/operation/workload.ts';
 import { minorOf } from '../../../core/base/versions/etcd-versions.ts';
+import { once } from '../../../core/base/async/once.ts';
+import { caIdentityOf } from '../../../core/cluster/certificates/identity.ts';
+import { areRelated } from '../../../core/data/snapshot/lineage.ts';
+import { isSameCluster, type SnapshotManifest } from '../../../core/data/snapshot/manifest.ts';
 import { readBundleFiles, readBundleOfSnapshot, resolveFolder } from '../../backups/find-bundle.ts';
+import { BundleSearch, findBundleStore } from '../../backups/search-bundles.ts';
 import { getNodeByName } from '../../connect/agent/connection.ts';
 import type { SshLogin } from '../../connect/ssh/logins.ts';
 import { withResumeHintOnInterrupt } from '../../connect/ssh/resumable.ts';
@@ -24,6 +30,8 @@ import { confirmDestructiveAction } from '../../report/ask.ts';
 import { joinWithNewlines } from '../../report/text.ts';
 import { loadDecryptionKeys } from '../../snapshot-source/identities.ts';
 import type { SnapshotSourceFlags } from '../../snapshot-source/local-snapshot.ts';
+import { parseSnapshotLocation } from '../../stores/location.ts';
+import { findStore } from '../../stores/store-connections.ts';
 import { inspectNewMachine } from '../member/new-machine.ts';
 import script from '../member/set-up-service.sh';
 import type { RestoreSurvey } from './consequences.ts';
@@ -33,6 +41,8 @@ import { assertSameCluster } from './refusals.ts';
 export interface SavedMachine {
   readonly files: BundleFiles;
   readonly unit: BundledSystemdUnit;
+  /** Set if the files come from another backup than the one that is restored. */
+  readonly backup?: string;
 }
 
 interface Machine extends SavedMachine {
@@ -76,19 +86,37 @@ export async function draftEtcdMachineSetup(
 
   progress.wait('reading the recovery bundle');
   const identities = await loadDecryptionKeys(request.identity, context);
-  const bundle = await readBundleOfSnapshot(await resolveFolder(request.snapshot, request.store, snapshot.file), {
-    hasBundle: snapshot.manifest.bundle !== undefined,
-    store: request.store,
-    storeContext: { flags: sources.access ?? {}, context, open },
-    identities,
-  });
+  const { manifest } = snapshot;
+  const storeContext = { flags: sources.access ?? {}, context, open };
+  const snapshotRef = await resolveFolder(request.snapshot, request.store, snapshot.file);
+  const hasBundle = manifest.bundle !== undefined;
+  const bundle = await readBundleOfSnapshot(snapshotRef, { hasBundle, store: request.store, storeContext, identities });
   const savedFiles = await Promise.all(
     listEtcdMachineBundles(bundle).map((bytes) => readBundleFiles(Readable.from([bytes]), identities)),
   );
-  const machines = (await Promise.all(candidates.map((candidate) => inspectMachine(candidate, savedFiles)))).flat();
+  // A machine that was off during this backup may be in another one.
+  const openOtherBundles = once(async () => {
+    const location = await findBundleStore(parseSnapshotLocation(snapshotRef, request.store));
+    const isOfCluster = (other: SnapshotManifest) =>
+      isSameCluster(other.cluster, manifest.cluster) && areRelated(other, manifest);
+    const stores = location === undefined ? [] : [await findStore(location, storeContext)];
+    return await BundleSearch.open(stores, { storeContext, identities, isOfCluster, resources: sources.resources });
+  });
+  const findSaved = async (machine: NodeAddresses): Promise<SavedMachine | undefined> => {
+    const saved = findSavedMachine(machine, savedFiles);
+    if (saved !== undefined) return saved;
+    const search = await openOtherBundles();
+    const other = await search.findMachine((files) =>
+      stillFits(files, [bundle, ...savedFiles]) ? findSavedMachine(machine, [files]) : undefined,
+    );
+    if (other === undefined)
+      for (const failure of search.failures) context.terminal.note(`${machine.name}: ${failure}`);
+    return other && { ...other.found, backup: other.backup };
+  };
+  const machines = (await Promise.all(candidates.map((candidate) => inspectMachine(candidate, findSaved)))).flat();
   if (machines.length === 0) return undefined;
   assertSameCluster(survey.evidence);
-  const { etcdVersion } = snapshot.manifest;
+  const { etcdVersion } = manifest;
   const unfitMachines = machines.filter(
     ({ version }) => version === undefined || minorOf(version) !== minorOf(etcdVersion),
   );
@@ -97,7 +125,8 @@ export async function draftEtcdMachineSetup(
   if (unfitMachines.length > 0) throw missingProgramRefusal(unfitMachines, etcdVersion);
 
   const nodes = machines.map(({ node }) => node);
-  const summary = `etcd is not set up on ${nodes.join(', ')}. Each machine gets its old unit, settings, certificates and keys back from the recovery bundle. Then the plan for the restore is shown. Without --yes, nothing starts before you confirm it.`;
+  const origins = machines.flatMap(({ node, backup }) => (backup ? ` Those of ${node} come from ${backup}.` : []));
+  const summary = `etcd is not set up on ${nodes.join(', ')}. Each machine gets its old unit, settings, certificates and keys back from the recovery bundle.${origins.join('')} Then the plan for the restore is shown. Without --yes, nothing starts before you confirm it.`;
   const prepare = async ({ flags, context: { terminal } }: RunContext, currentSources: PlanningContext) => {
     terminal.note(summary);
     await confirmDestructiveAction(flags, { terminal, cluster: connection.cluster.name, signal });
@@ -117,10 +146,10 @@ const inspectScript = '[ ! -e /var/lib/kubectl-etcd/service.arriving ] || echo i
 
 async function inspectMachine(
   { state: { node, bare }, login }: { readonly state: NodeState; readonly login: SshLogin },
-  savedFiles: readonly BundleFiles[],
+  findSaved: (machine: NodeAddresses) => Promise<SavedMachine | undefined>,
 ): Promise<Machine[]> {
   const { addresses } = bare ?? (await inspectNewMachine(login, undefined));
-  const saved = findSavedMachine({ name: node, addresses }, savedFiles);
+  const saved = await findSaved({ name: node, addresses });
   if (saved === undefined) return [];
   const { stdout } = await login.root.run(['/bin/sh', '-c', inspectScript, 'sh', saved.unit.program]);
   if (bare === undefined && !/^interrupted$/m.test(stdout)) return [];
@@ -138,6 +167,18 @@ export function findSavedMachine(machine: NodeAddresses, savedFiles: readonly Bu
     if (isSameMachine && hasReplacedMember({ addresses: [...machine.addresses] }, peerUrls)) return { files, unit };
   }
   return undefined;
+}
+
+/** Whether a machine's certificates from another backup haven't expired, and come from this backup's CAs. Pure. */
+export function stillFits(files: BundleFiles, currentFiles: readonly BundleFiles[]): boolean {
+  const currentCas = currentFiles.flatMap((each) => Object.keys(listCaKeys(each)));
+  const paths = [...(filesInComponentFlags('etcd', files)?.values() ?? [])];
+  const certificates = paths.flatMap((path) => tryParseCertificate(files.get(path)) ?? []);
+  const cas = certificates.filter(({ ca }) => ca).map(caIdentityOf);
+  return (
+    certificates.every(({ validToDate }) => validToDate.getTime() > Date.now()) &&
+    (cas.length === 0 || cas.some((identity) => currentCas.includes(identity)))
+  );
 }
 
 /** The input of set-up-service.sh: the unit's files, and the certificates and keys in the folders that it reads. Pure. */
