@@ -1,11 +1,19 @@
 import * as v from 'valibot';
 import { storeApi } from '../../core/api/routes/stores.ts';
 import { Failure } from '../../core/base/errors/failure.ts';
-import { storeDefinition, type StoreDefinition } from '../../core/backups/store/definition.ts';
+import {
+  storeDefinition,
+  type StoreConnectionConfig,
+  type StoreDefinition,
+} from '../../core/backups/store/definition.ts';
+import { parseStoreUrl } from '../../core/backups/store/parse-store-url.ts';
+import { loadAccessFiles } from '../connect/agent/access-directory.ts';
+import { readAccessFile } from '../connect/agent/access-file.ts';
 import { askAnyAgent } from '../connect/agent/ask-agents.ts';
 import { syncAccessFileStores } from '../connect/agent/sync-access-stores.ts';
 import type { ClusterConnection } from '../connect/agent/connection.ts';
 import type { ClusterAccessFlags, ReadContext } from '../connect/context.ts';
+import { hasEndpointFlag } from '../connect/endpoints/selection.ts';
 import { resolveAccessFile } from '../connect/find-access.ts';
 
 export interface KnownStores {
@@ -45,6 +53,32 @@ export async function loadKnownStores(options: {
     if (accessFile === undefined || fileStores.length === 0) throw error;
     return { stores: fileStores, fallback: { file: accessFile.path, why: error }, isInAccessFile: true };
   }
+}
+
+/**
+ * Finds the credentials of a bucket that was given by its URL, in the access files on this machine. They come with the
+ * endpoint that they were saved for, so they never go to another server.
+ * @returns undefined if there are none, or if the same URL means different servers in different access files.
+ */
+export async function findSavedCredentials(
+  store: StoreConnectionConfig,
+  flags: ClusterAccessFlags,
+): Promise<StoreConnectionConfig | undefined> {
+  const { url, kind } = parseStoreUrl(store.url);
+  if (!['s3', 'azure', 'google'].includes(kind) || hasEndpointFlag(flags)) return undefined;
+  const files = flags.access
+    ? [await readAccessFile(flags.access)]
+    : (await loadAccessFiles()).files.map(({ access }) => access);
+  const [saved, ...others] = files
+    .filter((file) => 'authority' in file)
+    .toSorted((a, b) => b.issuedAt.localeCompare(a.issuedAt))
+    .flatMap(({ stores = [] }) => parseDefinitions(stores))
+    .filter(({ credentials }) => credentials !== undefined && credentials.kind !== 'node-file')
+    .filter((definition) => definition.url === url)
+    .filter(({ options }) => options.endpoint === (store.options?.endpoint ?? options.endpoint));
+  if (saved === undefined || others.some(({ options }) => options.endpoint !== saved.options.endpoint))
+    return undefined;
+  return { url, credentials: saved.credentials, options: saved.options };
 }
 
 /** Skips definitions written by a newer version that this one can't parse. */

@@ -12,7 +12,7 @@ import type { Store } from '../../core/backups/store/store.ts';
 import { isForbidden } from '../connect/agent/ask-agents.ts';
 import { nodesWithAgent, type ClusterConnection } from '../connect/agent/connection.ts';
 import type { ClusterAccessFlags, ReadContext } from '../connect/context.ts';
-import { loadKnownStores } from './known-stores.ts';
+import { findSavedCredentials, loadKnownStores } from './known-stores.ts';
 import type { StoreLocation } from './location.ts';
 import type { StoreConnection, CatalogEntry } from './store-connection.ts';
 import { AgentProxiedStore } from './through-agent.ts';
@@ -54,8 +54,10 @@ export async function findStore(
     const parsed = parseStoreUrl(config.url);
     const title = parsed.kind === 'file' ? parsed.directory : parsed.url;
     const reference = { definition: await withKnownHostKeys(config) };
-    const usesLocalCredentials = await hasLocalCredentials(config, storeContext.context.environment);
-    return { title, definition: undefined, config, reference, usesLocalCredentials };
+    const hasOwnCredentials = await hasLocalCredentials(config, storeContext.context.environment);
+    const saved = hasOwnCredentials ? undefined : await findSavedCredentials(config, storeContext.flags);
+    const usesLocalCredentials = hasOwnCredentials || saved !== undefined;
+    return { title, definition: undefined, config: saved ?? config, reference, usesLocalCredentials };
   }
   if (location.kind === 'holding') return await findStoreHolding(location.backupName, storeContext);
   const { stores, fallback } = await loadKnownStores(storeContext);

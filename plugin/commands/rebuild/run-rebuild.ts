@@ -1,4 +1,5 @@
 /** `rebuild`: recreates a cluster's control plane on new machines from its backup. Running it again resumes it. */
+import { hostname } from 'node:os';
 import {
   advise,
   refusalFailure,
@@ -12,6 +13,7 @@ import { proposeRebuild } from '../../repairs/rebuild/rebuild.ts';
 import { validateConfirmationFlags } from '../../report/ask.ts';
 import { omitUndefined } from '../../../core/base/encoding/defined.ts';
 import { connectToMachines } from '../../deliver/machines/connect.ts';
+import { isLocalDestination } from '../../deliver/machines/this-machine.ts';
 import { runRepair } from '../../operation/run-repair.ts';
 import { checkCluster } from '../../diagnosis/rebuilt-cluster.ts';
 import type { RebuildFlags } from './flags.ts';
@@ -19,7 +21,8 @@ import { parseEndpointFlag, parseFromFlag } from './parse-flags.ts';
 
 export async function runRebuild({ flags, context }: UnconnectedInput<RebuildFlags>): Promise<ExitCode> {
   validateConfirmationFlags(flags);
-  const { from: snapshotSource, ssh: destinations = [], encryptTo } = flags;
+  const { from: snapshotSource, encryptTo } = flags;
+  const destinations = flags.ssh?.length ? flags.ssh : [hostname()].filter(isLocalDestination);
   if (snapshotSource === undefined || destinations.length === 0) throw missingArgumentsFailure();
   if (encryptTo !== undefined) await checkRecipients(encryptTo);
   const { snapshotRef, store } = parseFromFlag(snapshotSource);
@@ -35,6 +38,7 @@ function missingArgumentsFailure(): Failure {
   return wrongUsageFailure({
     reason: 'wrong-usage',
     what: 'rebuild needs a backup and machines',
+    why: 'you can omit --ssh only as root on a new machine that has kubeadm and a kubelet',
     next: advise`$ kubectl etcd rebuild --snapshot s3://BUCKET/PREFIX --ssh root@cp1,root@cp2,root@cp3`,
   });
 }

@@ -14,9 +14,11 @@ import { saveFromUndamagedMember } from '../../backups/save/from-undamaged-membe
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
 import { askAnyAgent } from '../../connect/agent/ask-agents.ts';
 import type { ClusterConnection } from '../../connect/agent/connection.ts';
-import type { CommandContext } from '../../connect/context.ts';
+import type { CommandContext, ConnectionFlags } from '../../connect/context.ts';
 import { getOrOpenSshLogin } from '../../connect/ssh/agent-over-ssh.ts';
 import { guessSshAsRoot } from '../../connect/ssh/guess-destinations.ts';
+import { adviceForMovedKubeconfig } from '../../operation/dead-kubeconfig.ts';
+import { awaitWholeCluster, printEnding } from '../../operation/ending.ts';
 import { Progress } from '../../report/progress.ts';
 import { reconnectWorkers } from '../../workers/reconnect.ts';
 import type { RebuildInputs } from './rebuild-inputs.ts';
@@ -44,6 +46,35 @@ export async function finishRebuild(rebuild: RebuildInputs, dependencies: Finish
     terminal.note(advise`Next, let Kubernetes manage the agents: $ kubectl etcd install`);
   }
   return areWorkersConnected && unjoinedWorkers.length === 0 ? exitCode.done : exitCode.degraded;
+}
+
+/** Ends like any other repair. @param works whether the rebuild's own checks have passed. */
+export async function printRebuildEnding(
+  { backup, machines, keys, oldNode, endpoint }: RebuildInputs,
+  {
+    connection,
+    context,
+    flags,
+    works,
+  }: FinishDependencies & { readonly flags: ConnectionFlags; readonly works: boolean },
+): Promise<void> {
+  const { done, wholeness, next } = await awaitWholeCluster({ done: 'Rebuilt', connection }, context);
+  const gaps = works ? wholeness.gaps : [...wholeness.gaps, 'the problems above remain'];
+  const currentHosts = machines.flatMap(({ name, address }) => [name, address]);
+  const formerHosts = backup.cluster.nodes
+    .flatMap(({ name, addresses, isControlPlane }) => (isControlPlane ? [name, ...addresses] : []))
+    .filter((host) => !currentHosts.includes(host));
+  // With a new CA, the user needs a new kubeconfig anyway, and the report says so.
+  const kubeconfigAdvice =
+    keys?.generated.includes('ca') === true
+      ? undefined
+      : await adviceForMovedKubeconfig({ from: oldNode.endpoint, to: endpoint, formerHosts }, { flags, context });
+  const checkAgain = works ? undefined : advise`once they are solved: $ kubectl etcd doctor`;
+  printEnding(context.terminal, {
+    done,
+    wholeness: { ...wholeness, gaps },
+    next: kubeconfigAdvice ?? next ?? checkAgain,
+  });
 }
 
 export function finishRehearsal({ name, machines }: RebuildInputs, { terminal }: CommandContext): ExitCode {

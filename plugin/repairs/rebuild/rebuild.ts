@@ -5,7 +5,7 @@ import type { CommandContext } from '../../connect/context.ts';
 import { defineRepair, type RunContext } from '../../operation/propose.ts';
 import { resumeOpenOperation } from '../../operation/resume/resume-open.ts';
 import { provisionMachines, pullMissingImages } from './bring-up.ts';
-import { finishRebuild, finishRehearsal, finishWorkers } from './finish.ts';
+import { finishRebuild, finishRehearsal, finishWorkers, printRebuildEnding } from './finish.ts';
 import { prepareRebuild, type RebuildRequest } from './prepare-rebuild.ts';
 import type { RebuildInputs } from './rebuild-inputs.ts';
 import { restoreData } from './restore-data.ts';
@@ -63,7 +63,9 @@ async function executeRebuild(
   }
   if (rebuild.settings === undefined) terminal.note(declarationNote);
   const rebuildExitCode = await finishRebuild(rebuild, { connection, context });
-  return (await checkCluster(rebuild, connection, context)) ? rebuildExitCode : exitCode.degraded;
+  const works = await checkCluster(rebuild, connection, context);
+  await printRebuildEnding(rebuild, { connection, context, flags, works });
+  return works ? rebuildExitCode : exitCode.degraded;
 }
 
 /**
