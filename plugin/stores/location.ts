@@ -1,6 +1,6 @@
 /** Parses STORE and SNAPSHOT arguments. */
 import { existsSync } from 'node:fs';
-import { basename, dirname, isAbsolute, sep } from 'node:path';
+import { basename, dirname, isAbsolute, posix, sep } from 'node:path';
 import { advise, wrongUsageFailure, type Failure } from '../../core/base/errors/failure.ts';
 import { parseBackupFileName } from '../../core/data/snapshot/store-names.ts';
 import { isUrl, validateStoreName } from '../../core/backups/store/store-name.ts';
@@ -72,7 +72,11 @@ export function parseSnapshotLocation(argument: string, store: string | undefine
     return { kind: 'stored', storeLocation: parseStoreLocation(store), name: validateSnapshotName(snapshotRef) };
   }
   const nodeLocation = parseNodeLocation(snapshotRef);
-  if (nodeLocation !== undefined) return nodeLocation;
+  if (nodeLocation !== undefined) {
+    const { dir, base: name } = posix.parse(nodeLocation.path);
+    if (parseBackupFileName(name)?.kind !== 'inc') return nodeLocation;
+    return { kind: 'stored', storeLocation: { kind: 'url', url: `node://${dir}` }, name };
+  }
   if (isUrl(snapshotRef)) {
     const slashIndex = snapshotRef.lastIndexOf('/');
     const name = snapshotRef.slice(slashIndex + 1);

@@ -20,6 +20,7 @@ import { readConfiguration } from '../../agent/configuration.ts';
 import { NodeOperationService } from '../../agent/operation/operations.ts';
 import { operationRoutes } from '../../agent/operation/routes.ts';
 import { createLocalEtcdAccessor } from '../../agent/setups/local-etcd.ts';
+import { backupDiscoveryRoutes } from '../../agent/inspect/found-backups/routes.ts';
 import { agentRoutes } from '../../agent/inspect/agent-routes.ts';
 import type { RunRecord } from '../../core/backups/node-state.ts';
 import { readSchedules, type ScheduleSpec } from '../../core/backups/schedule.ts';
@@ -155,6 +156,7 @@ beforeAll(async () => {
       ...agentRoutes(etcd, 'n1'),
       ...operationRoutes(operations),
       ...backupRoutes(backups),
+      ...backupDiscoveryRoutes({ ...configuration, etcd, root: operations.root }),
       ...drillRoutes(drills, new FetchedBackupCache(backups), 'n1'),
     ];
   });
@@ -182,9 +184,18 @@ test('every command reports a chain with a missing increment as broken, until th
     [one]: { state: 'complete', verified: { how: 'read-back' } },
     [three]: { state: 'broken', verified: null, problem: expect.stringContaining(two) },
   });
-  expect(manifestOf('missing', await increment('missing')).increment?.anew).toContain(two);
+  const start = await increment('missing');
+  expect(manifestOf('missing', start).increment?.anew).toContain(two);
 
+  put('/missing/later');
   const { name } = await nextFull('missing');
+  expect(await listed('missing')).toMatchObject({ [start]: { state: 'superseded' } });
+  // One node's folder is listed like the store, with names that other commands accept.
+  const folder = `node://n1${join(work, 'missing')}`;
+  const { stdout: table } = done(await plugin('snapshot', 'list', '--store', folder));
+  expect(table).toMatch(new RegExp(`^RESTORABLE FROM[^]*\\n${folder}/${name} .* complete\\n`));
+  expect(table).not.toMatch(/foreign|unfinished/);
+  done(await plugin('snapshot', 'verify', `${folder}/${one}`));
   expect(await statusOf('missing')).toMatchObject({ restorable: { name }, broken: [] });
 });
 

@@ -83,11 +83,16 @@ const verifyCommand = defineCommand({
 
 const listCommand = defineCommand({
   name: 'list',
-  summary: 'List the snapshots in a store, the newest first',
-  details:
-    'Needs no cluster if this machine reaches the store. Also names unfinished and damaged files, and shows what the backups of other tools hold.',
+  summary: 'Show the times that can be restored, and the snapshots in a store',
+  details: `A full snapshot and its increments share one row. Restores and rebuilds are marked. -o wide lists every file.
+
+Needs no cluster if this machine reaches the store. Also names unfinished and damaged files, and shows what the backups of other tools hold.`,
   arguments: storeArgument,
-  flags: { '--all-clusters': 'Include snapshots of other clusters', ...outputFlag('wide, json, yaml or name') },
+  flags: {
+    '--store <store>': 'The store, instead of the argument',
+    '--all-clusters': 'Include snapshots of other clusters',
+    ...outputFlag('wide, json, yaml or name'),
+  },
   examples: {
     'List the snapshots in a store': 'kubectl etcd snapshot list offsite',
     'Look into a folder or an archive of backups': 'kubectl etcd snapshot list /var/backups/etcd',

@@ -1,5 +1,7 @@
 /** Judges each entry of a store's catalog for listings: complete, unfinished, broken or foreign. */
 import type { DatabaseContents } from '../../../core/base/protocol/found-backups.ts';
+import { isSameCluster, type SnapshotManifest } from '../../../core/data/snapshot/manifest.ts';
+import { clockSkewToleranceMs } from '../../../core/data/snapshot/taken-at.ts';
 import type { Catalog, ClusterSelector } from './catalog.ts';
 import { belongsToCluster, isFromCopy, withAncestorsIn } from './latest.ts';
 import { createBackupChainLookup, type BackupChainLookup } from './links.ts';
@@ -14,12 +16,14 @@ export interface ListedSnapshot {
    */
   readonly node: string | null;
   /**
-   * - `unfinished`: a file without a manifest.
+   * - `unfinished`: a file without a manifest, or an increment that still waits for its chain's first full snapshot.
+   * - `superseded`: an increment that ends before that snapshot. Such increments keep a new chain going until the
+   *   snapshot is taken, and are of no use afterwards.
    * - `broken`: a manifest whose file is missing or different, or an increment that needs such a file.
    * - `foreign`: written by another program.
    * - `archived`: its manifest is in an archive tier, so nothing more is known.
    */
-  readonly state: 'complete' | 'unfinished' | 'broken' | 'foreign' | 'archived';
+  readonly state: 'complete' | 'unfinished' | 'superseded' | 'broken' | 'foreign' | 'archived';
   /** Present if the file is in an archive tier, but its manifest isn't. It may have to be retrieved first. */
   readonly archiveTier?: string;
   /** Why the snapshot isn't complete. */
@@ -78,8 +82,11 @@ export function buildSnapshotListRows(
     );
   const linksOf = createBackupChainLookup(entries);
   const clusterWithAncestors = withAncestorsIn(entries, { cluster, trust: signatureChecker });
+  const fullSnapshots = entries.flatMap(({ entry }) =>
+    entry.kind === 'snapshot' && entry.manifest.increment === undefined ? entry.manifest : [],
+  );
   const snapshots = shownEntries.map((entry) =>
-    toListedSnapshot(entry, { cluster: clusterWithAncestors, trust: signatureChecker, linksOf }),
+    toListedSnapshot(entry, { cluster: clusterWithAncestors, trust: signatureChecker, linksOf, fullSnapshots }),
   );
   return snapshots.sort(newestFirst);
 }
@@ -99,7 +106,13 @@ function toListedSnapshot(
     cluster,
     trust: signatureChecker,
     linksOf,
-  }: { readonly cluster: ClusterSelector; readonly trust: SignatureChecker; readonly linksOf: BackupChainLookup },
+    fullSnapshots,
+  }: {
+    readonly cluster: ClusterSelector;
+    readonly trust: SignatureChecker;
+    readonly linksOf: BackupChainLookup;
+    readonly fullSnapshots: readonly SnapshotManifest[];
+  },
 ): ListedSnapshot {
   const { name } = entry;
   const nodeNames = nodes.length === 0 ? null : nodes.join(',');
@@ -107,13 +120,13 @@ function toListedSnapshot(
   const { manifest, sizeBytes } = entry;
   const { increment } = manifest;
   const links = increment === undefined ? [] : linksOf({ store, name, manifest });
-  const problem = 'why' in links ? links.why : null;
+  const { state, problem } = chainStateOf(manifest, links, fullSnapshots);
   return {
     name,
     node: nodeNames,
     time: manifest.time,
     sizeBytes,
-    state: chainStateOf(links),
+    state,
     ...(entry.archiveTier !== undefined && { archiveTier: entry.archiveTier }),
     problem,
     increment:
@@ -137,10 +150,26 @@ function toListedSnapshot(
   };
 }
 
-function chainStateOf(links: ReturnType<BackupChainLookup>): ListedSnapshot['state'] {
-  if (!('why' in links)) return 'complete';
-  // An increment's missing base may still be uploading.
-  return links.file === undefined ? 'unfinished' : 'broken';
+function chainStateOf(
+  manifest: SnapshotManifest,
+  links: ReturnType<BackupChainLookup>,
+  fullSnapshots: readonly SnapshotManifest[],
+): Pick<ListedSnapshot, 'state' | 'problem'> {
+  if (!('why' in links)) return { state: 'complete', problem: null };
+  if (links.file !== undefined) return { state: 'broken', problem: links.why };
+  // A full snapshot that began just before the increment may still have the later data.
+  const isLater = ({ time, revision, cluster }: SnapshotManifest) =>
+    time > manifest.time ||
+    (revision > manifest.revision &&
+      cluster.etcdClusterId === manifest.cluster.etcdClusterId &&
+      Date.parse(manifest.time) - Date.parse(time) < clockSkewToleranceMs);
+  const isSuperseded = fullSnapshots.some(
+    (full) =>
+      full.schedule?.name === manifest.schedule?.name && isSameCluster(full.cluster, manifest.cluster) && isLater(full),
+  );
+  return isSuperseded
+    ? { state: 'superseded', problem: 'it has no full snapshot to begin with, but there is a later one' }
+    : { state: 'unfinished', problem: links.why };
 }
 
 type NonSnapshotEntry = Exclude<Catalog['entries'][number]['entry'], { kind: 'snapshot' }>;

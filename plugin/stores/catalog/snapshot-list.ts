@@ -1,4 +1,4 @@
-/** The data and rendering of `snapshot list`. */
+/** The table of a store's files. */
 import { formatNames, type OutputFormat } from '../../report/output.ts';
 import { renderTable, type Cell, type Column, type TableOptions } from '../../report/table.ts';
 import { joinWithNewlines } from '../../report/text.ts';
@@ -10,34 +10,45 @@ export interface SnapshotListRenderOptions extends TableOptions {
   readonly nowMs: number;
 }
 
+/** A file, or a chain. A chain's size includes its increments. */
+export interface SnapshotRow extends ListedSnapshot {
+  /** The increments that this row stands for. */
+  readonly folded?: { readonly count: number; readonly newestTime: string | null };
+}
+
+/** One line for each file. */
 export function renderSnapshotList(snapshots: readonly ListedSnapshot[], options: SnapshotListRenderOptions): string {
-  const { format } = options;
-  if (format === 'name') {
-    return formatNames(
-      'snapshot',
-      snapshots.filter(({ state }) => state === 'complete').map(({ name }) => name),
-    );
-  }
-  const baseColumns = defaultColumns(snapshots, options);
-  const columns = format === 'wide' ? [...baseColumns, ...wideColumns] : baseColumns;
-  const { paint, widthColumns } = options;
-  const widthOptions = format === 'wide' ? {} : { widthColumns };
-  return joinWithNewlines(
-    renderTable(columns, snapshots, { ...widthOptions, ...(paint === undefined ? {} : { paint }) }),
+  if (options.format !== 'name') return joinWithNewlines(snapshotTableLines(snapshots, options));
+  return formatNames(
+    'snapshot',
+    snapshots.filter(({ state }) => state === 'complete').map(({ name }) => name),
   );
 }
 
+/** The header, and one line for each row. */
+export function snapshotTableLines(rows: readonly SnapshotRow[], options: SnapshotListRenderOptions): string[] {
+  const columns = defaultColumns(rows, options);
+  return options.format === 'wide'
+    ? renderTable([...columns, ...wideColumns], rows, { ...options, widthColumns: undefined })
+    : renderTable(columns, rows, options);
+}
+
 function defaultColumns(
-  snapshots: readonly ListedSnapshot[],
+  snapshots: readonly SnapshotRow[],
   { nowMs }: SnapshotListRenderOptions,
-): Column<ListedSnapshot>[] {
+): Column<SnapshotRow>[] {
+  const ageOf = (time: string | null) => (time === null ? '' : formatAge(nowMs - Date.parse(time)));
+  const incrementsCell = ({ folded }: SnapshotRow) =>
+    folded ? `${folded.count}, last ${ageOf(folded.newestTime)}` : '';
+  const hasChains = snapshots.some(({ folded }) => folded !== undefined);
   const hasNodes = snapshots.some(({ node }) => node !== null);
   const hasForged = snapshots.some(({ signature }) => signature.verdict === 'forged');
   return [
     { header: 'name', cell: ({ name }) => name },
     ...(hasNodes ? [{ header: 'node', cell: ({ node }: ListedSnapshot) => node ?? '' }] : []),
-    { header: 'age', cell: ({ time }) => (time === null ? '' : formatAge(nowMs - Date.parse(time))) },
-    { header: 'size', cell: ({ sizeBytes }) => (sizeBytes === null ? '' : formatSize(sizeBytes)) },
+    { header: 'age', cell: ({ time }) => ageOf(time) },
+    ...(hasChains ? [{ header: 'increments', cell: incrementsCell, canDrop: true }] : []),
+    { header: 'size', cell: ({ sizeBytes }) => (sizeBytes === null ? '' : formatSize(sizeBytes)), canDrop: true },
     { header: 'revision', cell: ({ revision }) => (revision === null ? '' : String(revision)), canDrop: true },
     { header: 'encrypted', cell: encryptedCell, canDrop: true },
     { header: 'verified', cell: ({ verified }) => (verified === null ? '' : verified.how), canDrop: true },
@@ -94,7 +105,7 @@ function stateCell({ state, increment, unconfirmed, fromCopy, archiveTier }: Lis
   }
   if (unconfirmed !== null) return { text: 'unconfirmed', style: 'yellow' };
   if (state === 'complete' && increment !== null) return 'increment';
-  return state === 'complete' || state === 'foreign'
+  return state === 'complete' || state === 'foreign' || state === 'superseded'
     ? state
     : { text: state, style: state === 'unfinished' ? 'yellow' : 'red' };
 }

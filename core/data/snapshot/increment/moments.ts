@@ -75,7 +75,8 @@ export function restorableRanges(
   return joinRanges(pieces);
 }
 
-function joinRanges(ranges: readonly RestorableRange[]): RestorableRange[] {
+/** Sorts ranges, oldest first, and joins those that touch. */
+export function joinRanges(ranges: readonly RestorableRange[]): RestorableRange[] {
   const isPeriod = ({ fromMs, toMs }: RestorableRange) => toMs > fromMs;
   const joined: RestorableRange[] = [];
   for (const range of ranges.toSorted((a, b) => a.fromMs - b.fromMs)) {
