@@ -7,7 +7,7 @@ import { renameEtcdctlFlags } from './etcdctl-spellings.ts';
  * flags, so that commander reports the right word.
  */
 export function reorderArguments(program: Command, typedArgs: readonly string[]): string[] {
-  const args = renameEtcdctlFlags(typedArgs);
+  const args = renameEtcdctlFlags(withoutEqualsSigns(typedArgs));
   const [first, topic, ...rest] = args;
   if (first === 'help') {
     if (topic === undefined) return ['--help'];
@@ -26,6 +26,12 @@ export function reorderArguments(program: Command, typedArgs: readonly string[])
     index += wordCount;
   }
   return [...path, ...flags, ...args.slice(index)];
+}
+
+/** kubectl accepts `-o=json` and `-n=shop`, where commander would take the equals sign for part of the value. */
+function withoutEqualsSigns(args: readonly string[]): string[] {
+  const end = args.includes('--') ? args.indexOf('--') : args.length;
+  return args.map((word, index) => (index < end ? word.replace(/^(-[on])=(?=.)/, '$1') : word));
 }
 
 function findSubcommand(word: string, group: Command): Command | undefined {

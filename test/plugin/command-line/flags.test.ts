@@ -151,6 +151,7 @@ test.each([
   ['snapshot put-back x --snapshot a', 'snapshot put-back x --from a'],
   ['rebuild --snapshot a', 'rebuild --from a'],
   ['defrag --yes', '-y defrag'],
+  ['get x -o json -n shop', '-n=shop get x -o=json'],
   ['get x --revision 4', 'get x --rev=4'],
   ['compact 4', 'compaction 4'],
   ['status --watch', '-w status'],
