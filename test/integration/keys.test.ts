@@ -5,7 +5,7 @@
 import { afterAll, beforeAll, describe, expect, jest, test } from '@jest/globals';
 import { randomBytes } from 'node:crypto';
 import { mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
-import { join } from 'node:path';
+import { basename, join } from 'node:path';
 import { done, expectCode } from '../support/local/expect-code.ts';
 import { LocalKubernetes } from '../support/local/local-kubernetes.ts';
 import { runPlugin } from '../support/local/run-plugin.ts';
@@ -257,4 +257,21 @@ describe('reading', () => {
     await writing;
     expect(stdout).toMatch(expected);
   });
+});
+
+test('snapshot diff names the changed fields of an encrypted Secret, but not their values', async () => {
+  await kubernetes.kubectl('create', 'secret', 'generic', 'rotated', '--from-literal=a=one', '--from-literal=b=same');
+  expectCode(await plugin('snapshot', 'save', 'old.db'), 0);
+  await kubernetes.kubectl('patch', 'secret', 'rotated', '-p', '{"stringData":{"a":"two"}}');
+  expectCode(await plugin('snapshot', 'save', 'new.db'), 0);
+  const diff = async (...others: string[]) =>
+    expectCode(await plugin('snapshot', 'diff', 'old.db', ...others, '--kind=secret', '-o=wide'), 0).stdout;
+  expect(await diff()).toMatch(/^CHANGE .*\nset back +secrets +default +rotated +data\.a: changed\n$/);
+  // Two files are compared without the cluster.
+  expect(await diff('new.db')).toMatch(/ rotated +its value is encrypted at rest\n$/);
+  const store = 'node:///var/lib/backups';
+  const { stdout } = done(await plugin('snapshot', 'import', 'new.db', store, '--no-encryption', '-o', 'name'));
+  expect(await diff(`${store}/${basename(stdout.trim())}`, '--allow-unsigned')).toMatch(
+    / rotated +data\.a: changed\n$/,
+  );
 });
