@@ -62,11 +62,17 @@ export const rules = {
   'fails-after-restart': 1,
   'second-cluster': 1,
   'loses-writes': 1,
+  'loses-copy': 1,
+  'loses-key': 1,
   'false-health': 2,
   'false-exact': 2,
   'false-success': 2,
   'false-promise': 2,
+  'settings-changed': 2,
   'not-cured': 3,
+  loop: 3,
+  'dead-end': 3,
+  'refused-advice': 3,
 } as const;
 
 export interface Violation {

@@ -56,7 +56,7 @@ export async function probeMembers(
 }
 
 /** The acknowledged writes whose values are in the databases and logs below these folders. */
-export async function writesIn(scene: Scene, folders: readonly string[]): Promise<Set<string>> {
+export async function writesIn(scene: Pick<Scene, 'written'>, folders: readonly string[]): Promise<Set<string>> {
   const found = new Set<string>();
   for await (const file of glob(folders.map((folder) => `${folder}/{snap/db,wal/*.wal}`))) {
     const bytes = await usedPart(file);

@@ -15,13 +15,11 @@ import { attemptOf, formatAttempt, parseAttempt } from './draw.ts';
 import { expectationOf, type Expectation } from './expectation.ts';
 import { criteria, judge, lastMarker, markers, summaryOf, whyNotWorking } from './judge.ts';
 import type { Round, Score, Seen, Story } from './judge.ts';
-import { commandOf, decide, problemsIn, screen, type Advised, type Finding } from './report.ts';
+import { commandOf, decide, problemsIn, screen, transientRules, type Advised, type Finding } from './report.ts';
 import { withSite, type Site } from './site.ts';
 import { paths, type Attempt } from './steps.ts';
 
 const maxReports = 8;
-/** Findings that ask the user to check again. */
-const transientRules = new Set(['component-starting', 'kubernetes-starting']);
 const retryDelayMs = 4_000;
 
 export interface RunbookOptions {

@@ -3,6 +3,7 @@ import type { Data, Expectation } from './expectation.ts';
 
 /** The fields of `doctor -o json` that the user reads. */
 export interface Advised {
+  readonly intent?: string;
   readonly when?: string;
   readonly on?: string;
   readonly note?: string;
@@ -28,6 +29,9 @@ const ambient = new Set([
   'no-backup-schedule',
   'no-recent-snapshot',
 ]);
+
+/** Findings that ask the user to check again. */
+export const transientRules: ReadonlySet<string> = new Set(['component-starting', 'kubernetes-starting']);
 
 /** The root causes, in the order of the report. */
 export function problemsIn(findings: readonly Finding[]): Finding[] {
