@@ -111,8 +111,9 @@ async function work(jobs: Job[]): Promise<void> {
       await run(job);
     } catch (error) {
       counts.unplayable += 1;
-      record(`ERROR ${job.name} '${job.text}'`);
-      print(`     ${error instanceof Error ? error.stack : String(error)}`);
+      const isStopped = error === stop.signal.reason;
+      record(`${isStopped ? 'STOPPED' : 'ERROR'} ${job.name} '${job.text}'`);
+      if (!isStopped) print(`     ${error instanceof Error ? error.stack : String(error)}`);
     }
   }
 }

@@ -12,12 +12,14 @@ import { labShapeOf } from '../../../../lab/lab-shape.ts';
 import { isEtcdMachine } from '../../../../lab/machines.ts';
 import { namedNode, nodeVerbs } from '../../../../lab/node-verbs.ts';
 import { currentState } from '../../../../lab/state.ts';
-import { apiServerPort, bridge, urlOf } from '../../../../lab/where.ts';
+import { apiServerPort, bridge, checkout, urlOf } from '../../../../lab/where.ts';
+import { userCgroup } from '../sweep/probe.ts';
 import type { Chore } from '../world.ts';
 import type { Stage } from './stage.ts';
 
 /** A leader renews its lease every two seconds. */
 const staleLeaseMs = 10_000;
+const through = [join(checkout, 'test/lab/in-cgroup.sh'), '-', userCgroup];
 
 /** Replaces any lab that is running, and leaves none. */
 export async function openLab(setup: 'kubeadm' | 'systemd', stack: AsyncDisposableStack): Promise<Stage> {
@@ -46,7 +48,7 @@ export async function openLab(setup: 'kubeadm' | 'systemd', stack: AsyncDisposab
       .join(),
   ];
   const plugin: Stage['plugin'] = (words, options) =>
-    stage.plugin(words, { ...options, environment: { PATH: ssh.PATH, ...options.environment } });
+    stage.plugin(words, { ...options, through, environment: { PATH: ssh.PATH, ...options.environment } });
   if (isExternal) {
     const { code, stderr } = await plugin(['install', '--ssh', names.map((name) => `deploy@ssh-${name}`).join()], {});
     if (code !== 0) throw new Error(`install ended with exit code ${code}: ${stderr}`);
