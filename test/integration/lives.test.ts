@@ -5,8 +5,8 @@ import { playLife } from '../faults/disasters/generator/lives/play.ts';
 import { testRows } from '../support/local/tier.ts';
 
 testRows<[string, RegExp]>({
-  usual: [['die 1 3; reinstall 1 + return 3', /Remedy: kubectl etcd recover/]],
-  others: [],
+  usual: [],
+  others: [['die 1 3; reinstall 1 + return 3', /Remedy: kubectl etcd recover/]],
 })(
   "the printed text leads through '%s'",
   async (text, expected) => {
