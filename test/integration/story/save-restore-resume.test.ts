@@ -19,7 +19,8 @@ test('saves a snapshot, is killed while restoring it, and resumes', async () => 
   const id = await scene.killPluginAt('exchange', ['restore', snapshot, ...consent]);
   expect(await scene.openOperations()).toMatchObject([{ id }]);
 
-  expectCode(await scene.plugin('operation', 'resume', id), 0);
+  const { stderr } = expectCode(await scene.plugin('operation', 'resume', id), 0);
+  expect(stderr).toMatch(/Restored, and the cluster is whole: all 3 members vote\.\n$/);
   for (const name of scene.names) expect(scene.keysOn(name)).toEqual(['/kept']);
   expect(await scene.members()).toEqual(scene.names);
   expect(await scene.openOperations()).toEqual([]);

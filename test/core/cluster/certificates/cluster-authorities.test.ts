@@ -1,3 +1,4 @@
+import { readFileSync } from 'node:fs';
 import { expect, test } from '@jest/globals';
 import {
   issueCertificate,
@@ -8,6 +9,7 @@ import { extendCaValidity } from '../../../../core/cluster/certificates/authorit
 import {
   caIdentitiesInPemBundle,
   caIdentitiesInEtcdValue,
+  serverInEtcdValue,
 } from '../../../../core/cluster/certificates/cluster-authorities.ts';
 
 const ours = createCertificateAuthority({ clusterName: 'kubernetes' });
@@ -34,4 +36,10 @@ test('the root of a chain is ignored, because other clusters may share it', () =
 
 test('a damaged bundle has no CAs', () => {
   expect(caIdentitiesInPemBundle('-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----')).toEqual([]);
+});
+
+test("reads the API servers' address from kubeadm's cluster-info, and from no other ConfigMap", () => {
+  const value = readFileSync(new URL('../../../released/data/0.4.0/control-plane/cluster-info.json', import.meta.url));
+  expect(serverInEtcdValue('/registry/configmaps/kube-public/cluster-info', value)).toMatch(/^https:\/\/[\w.]+:\d+$/);
+  expect(serverInEtcdValue('/registry/configmaps/default/cluster-info', value)).toBeUndefined();
 });
