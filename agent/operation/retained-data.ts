@@ -201,7 +201,7 @@ function stillNeededFailure(
     node,
     why,
     // Don't suggest moving the data back, because a member that has left the cluster must not be started.
-    next: advise`see why it was kept: $ kubectl etcd operation show ${operation}; check that the cluster has all its members: $ kubectl etcd member list; if you do not need it, on ${node} as root: $ rm -r ${path}`,
+    next: advise`see why it was kept: $ kubectl etcd operation show ${operation}; check that the cluster has all its members: $ kubectl etcd member list; if you need the space, move ${path} from ${node} to another disk or machine`,
   });
 }
 

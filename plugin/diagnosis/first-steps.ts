@@ -127,7 +127,7 @@ export function withoutSnapshotAdvice(cluster: Cluster): Advice[] {
     },
     {
       when: 'only if there is no copy',
-      note: 'set up a new, empty cluster with your installer (with kubeadm: reset every node, then init and join). That loses all objects, including secrets and the links to volumes. Then',
+      note: 'set up a new, empty cluster with your installer on other or reinstalled machines, and keep the old disks. That loses all objects, including secrets and the links to volumes. Then',
       args: ['install'],
     },
   ];

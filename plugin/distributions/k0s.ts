@@ -94,7 +94,7 @@ function restoreSteps({ path }: DeliveredSnapshot, context: GuideContext): Instr
         'k0s start',
       ],
       expect: `k0s kubectl get nodes answers`,
-      otherwise: advise`leave the others stopped. Back: k0s stop; $ rm -r ${dataDir}/etcd; $ mv ${dataDir}/etcd-old-${timestamp} ${dataDir}/etcd; then k0s start on all`,
+      otherwise: advise`leave the others stopped. Back: k0s stop; $ mv ${dataDir}/etcd ${dataDir}/etcd-failed-${timestamp}; $ mv ${dataDir}/etcd-old-${timestamp} ${dataDir}/etcd; then k0s start on all`,
     },
     ...(otherServers.length === 0 ? [] : joinSteps(otherServers, firstServer, context)),
   ];
@@ -178,10 +178,16 @@ function removeMemberStep({ name, peerHost }: ControlPlaneServer, context: Guide
 }
 
 function uninstallStep(server: ControlPlaneServer): Instruction {
+  const dataDir = dataDirOf(server);
   return {
-    does: 'Remove k0s from it: this deletes its data there',
+    does: "Uninstall k0s from the node, and keep etcd's data and the keys",
     on: [server.name],
-    run: ['k0s stop', `k0s reset${dataDirFlag(server)}`, 'reboot'],
+    run: [
+      'k0s stop',
+      quotedCommand`cp -a ${dataDir}/etcd ${dataDir}/pki "$(mktemp -d /var/lib/before-reset.XXXX)" && k0s reset` +
+        dataDirFlag(server),
+      'reboot',
+    ],
     expect: 'nothing, if the machine is gone',
   };
 }

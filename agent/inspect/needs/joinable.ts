@@ -1,4 +1,5 @@
 /** Checks that kubeadm can make this machine a control-plane node, and that doing so destroys nothing. */
+import { emptyMachineStep } from '../../../core/base/errors/system-advice.ts';
 import { join, posix } from 'node:path';
 import { advise, catchFailure, Failure, nothingTouched, refusalFailure } from '../../../core/base/errors/failure.ts';
 import type { RequirementOfKind } from '../../../core/cluster/operation/needs.ts';
@@ -35,7 +36,7 @@ export async function checkMachineIsEmpty(
       reason: 'machine-not-ready',
       what: `the machine is not empty, and may belong to a cluster: it has ${leftovers.join(', ')}`,
       node,
-      next: advise`${nothingTouched}; if it is the right machine, move those away; after a failed join, run there: $ kubeadm reset`,
+      next: advise`${nothingTouched}; ${{ when: 'if it is the right machine', ...emptyMachineStep(node) }}`,
     }),
   ];
 }

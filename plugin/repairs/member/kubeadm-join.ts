@@ -1,4 +1,5 @@
 /** Brings back a control-plane node that kubeadm had set up, and that was reinstalled or reset. See DESIGN.md. */
+import { emptyMachineStep } from '../../../core/base/errors/system-advice.ts';
 import { isIP } from 'node:net';
 import { formerMemberOn } from '../../../core/cluster/view/bare-machines.ts';
 import { memberApi } from '../../../core/api/routes/members.ts';
@@ -255,6 +256,6 @@ export function stepsByHand(join: KubeadmJoin, hasOldMember: boolean): AdviceSte
     ...[...kubeadmJoinCommands(join), deleteTokenCommand].map(onNewNode),
     ...otherManifestsNotes(join).map((note) => ({ note })),
     { note: 'enroll its agent', args: ['install'] },
-    { when: 'if the join fails', note: `run kubeadm reset on ${name}, and print these steps again` },
+    { when: 'if the join fails, and before you print these steps again', ...emptyMachineStep(name) },
   ];
 }

@@ -80,7 +80,7 @@ export function leavingNodeFollowUp({ nodeState, keptControlPlane }: LeavingNode
   if (!workloads.some(isControlPlane)) return retiredMachineAdvice(node);
   return {
     what: `the control plane on ${node} is stopped for good, because its API server lists no other member`,
-    next: advise`to add a member again: $ ${`kubectl etcd member add ${node}`}; to retire the node, run there: $ kubeadm reset; or: $ ${`kubectl delete node ${node}`}`,
+    next: advise`to add a member again: $ ${`kubectl etcd member add ${node}`}; to retire the node, switch it off, and then: $ ${`kubectl delete node ${node}`}`,
   };
 }
 

@@ -7,7 +7,7 @@ import { whyNoSpace } from '../../../core/base/files/free-space.ts';
 import { findFlags } from '../../../core/base/files/settings.ts';
 import { dataOverheadBytes } from '../../../core/cluster/operation/needs-of.ts';
 import { quotedCommand } from '../../../core/base/text/shell.ts';
-import { diskAdvice } from '../../../core/base/errors/system-advice.ts';
+import { diskAdvice, emptyMachineStep } from '../../../core/base/errors/system-advice.ts';
 import { hostOf } from '../../../core/base/network/url.ts';
 import { requiredPods, type NeededFile } from './derive-files.ts';
 import { listBundledStaticPods } from './machine-files.ts';
@@ -133,7 +133,7 @@ function workerRefusals(machines: readonly Machine[], { workers = [] }: MachineR
     if (joined?.isForeign === true) {
       return refuse(
         "this is a node of another cluster: it doesn't trust the snapshot's CA",
-        advise`remove it from --ssh; if an earlier rebuild gave it new credentials, put back the oldest ones from its /etc/kubernetes/.kubectl-etcd; to use it as a new machine, first run on it: $ kubeadm reset`,
+        advise`remove it from --ssh; if an earlier rebuild gave it new credentials, put back the oldest ones from its /etc/kubernetes/.kubectl-etcd; ${{ when: 'to use it as a new machine', ...emptyMachineStep(destination) }}`,
       );
     }
     if (joined?.isServed === true) {
@@ -146,7 +146,7 @@ function workerRefusals(machines: readonly Machine[], { workers = [] }: MachineR
       ? []
       : refuse(
           'this machine is a worker, and stays one',
-          'add a machine for the control plane to --ssh; to use this one, reset it with kubeadm and give it another host name',
+          advise`add a machine for the control plane to --ssh; ${{ when: 'to use this one under another host name', ...emptyMachineStep(destination) }}`,
         );
   });
 }
@@ -165,7 +165,7 @@ function blockersOf(machine: Machine, requirements: MachineRequirements): Blocke
     blockers.push({
       what: 'this machine already has files of a control plane',
       why: `${leftoverFiles[0] ?? ''}${leftoverFiles.length === 1 ? '' : ` and ${leftoverFiles.length - 1} more`}`,
-      next: advise`to see what runs there: $ kubectl etcd doctor --ssh ${machine.destination}; after a fresh kubeadm init, use restore instead; if the files are not needed: $ kubeadm reset`,
+      next: advise`to see what runs there: $ kubectl etcd doctor --ssh ${machine.destination}; after a fresh kubeadm init, use restore instead; ${{ when: 'to use it as a new machine', ...emptyMachineStep(machine.destination) }}`,
     });
   }
   const busyPorts = [oldNode.port, 2379, 2380, 2381, 10257, 10259].filter((port) => ports.has(port));

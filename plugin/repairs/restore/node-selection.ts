@@ -187,7 +187,7 @@ export function leftOutFollowUp(
   if (isMemberId === true) {
     return {
       what: `member ${node} was left out. Its node is unknown, so nothing stops it from starting with the old data`,
-      next: advise`keep that machine off; to use it again, wipe it and add it as a new node`,
+      next: advise`keep that machine off; to use it again, move its data directory aside, and add it as a new node`,
     };
   }
   if (isCutOff === true) return cutOffFollowUp(machine, clusterNode);

@@ -172,7 +172,7 @@ test.each([
     'must be reset after a failed join',
     { hasFailedJoin: true },
     'root@cp3',
-    /^.*kubeadm reset\n.*member replace/,
+    /^.*kubeadm reset --skip-phases=remove-etcd-member.*\n.*member replace/,
     false,
   ],
 ])('a reinstalled node %s', (_, facts, sshDestination, advice, isAutomatic) => {

@@ -208,7 +208,11 @@ describe('members and certificates', () => {
     ['k0s', 'recover', 'here: kubectl etcd snapshot save prod-20261121T101502Z.db --node cp1'],
     ['k0s', 'rejoin', 'cp1: k0s etcd leave --peer-address 10.0.0.13'],
     ['k0s', 'add', 'cp3: k0s install controller --force --token-file /root/k0s-token -c /etc/k0s/k0s.yaml'],
-    ['k0s', 'remove', 'cp3: k0s reset'],
+    [
+      'k0s',
+      'remove',
+      'cp3: cp -a /var/lib/k0s/etcd /var/lib/k0s/pki "$(mktemp -d /var/lib/before-reset.XXXX)" && k0s reset',
+    ],
     ['k0s', 'replace', 'cp4: k0s start'],
     ['k0s', 'renew', 'cp1 cp2 cp3: systemctl restart k0scontroller'],
     ['kops', 'recover', 'here: kubectl etcd restore prod-20261121T101502Z.db'],

@@ -6,6 +6,7 @@ import type { Command } from 'commander';
 import { exitCode } from '../../../core/base/errors/failure.ts';
 import { reasons } from '../../../core/base/errors/reasons.ts';
 import { findingsByTopic, findingsFile, findingsPage, typedFindings } from './findings.ts';
+import { rejectedWords } from './rejected-words.ts';
 import { program, reference, referenceFile } from './reference.ts';
 
 /**
@@ -30,25 +31,6 @@ function leavesOf(command: Command, path: readonly string[]): { path: string; co
     .flatMap((sub) => leavesOf(sub, [...path, sub.name()]));
 }
 
-/** Resolves the words after `kubectl etcd` to a command, and returns the first unknown word. */
-function follow(words: readonly string[]): { command: Command; unknown: string | undefined } {
-  let command = program;
-  for (const word of words.filter((candidate) => !/^--[a-z-]+=/.test(candidate))) {
-    if (command.commands.length === 0 || !/^[a-z][a-z-]*$/.test(word)) return { command, unknown: undefined };
-    const next = command.commands.find((sub) => sub.name() === word);
-    if (next === undefined) return { command, unknown: word };
-    command = next;
-  }
-  return { command, unknown: undefined };
-}
-
-function flagsOf(command: Command): string[] {
-  const own = command.options.flatMap(({ short, long }) => [short, long]);
-  return [...own, '-h', '--help', ...(command.parent === null ? [] : flagsOf(command.parent))].filter(
-    Boolean,
-  ) as string[];
-}
-
 /** Finds `kubectl etcd ...` in code blocks and inline code. */
 function commandLines(text: string): string[] {
   const code = [...text.matchAll(/^(?: {4}|\$ ).*$/gm), ...text.matchAll(/`[^`\n]+`/g)].map(([found]) => found);
@@ -69,14 +51,7 @@ function anchorsOf(text: string): string[] {
 
 describe.each(pages)('$page', ({ file, text }) => {
   test('mentions only commands and flags that exist', () => {
-    for (const line of commandLines(text)) {
-      const words = line.split(/\s+/).filter(Boolean);
-      const { command, unknown } = follow(words);
-      expect({ line, unknown }).toEqual({ line, unknown: undefined });
-      for (const flag of words.filter((word) => /^--?[a-z]/.test(word)).map((word) => word.replace(/=.*/, ''))) {
-        expect({ line, flags: flagsOf(command) }).toMatchObject({ flags: expect.arrayContaining([flag]) });
-      }
-    }
+    expect(commandLines(text).flatMap((line) => rejectedWords(line.split(/\s+/)))).toEqual([]);
   });
 
   test('has no broken links', () => {

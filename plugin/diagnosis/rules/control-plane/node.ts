@@ -1,4 +1,5 @@
 /** Rules for a node that was renamed, reset or reinstalled after it joined the cluster. */
+import { emptyMachineStep } from '../../../../core/base/errors/system-advice.ts';
 import type { Advice, AdviceStep } from '../../../../core/base/errors/advice.ts';
 import { formerMemberOn, hasReplacedMember } from '../../../../core/cluster/view/bare-machines.ts';
 import { replacesClusterData } from '../../../../core/cluster/operation/kinds.ts';
@@ -130,7 +131,11 @@ function kubeadmNodeSteps(
   const moveKeys = 'mv -T /etc/kubernetes/pki /etc/kubernetes-pki.unused';
   return [
     ...(hasFiles
-      ? [{ on: name, note: 'empty the machine', run: controlPlane.hasFailedJoin === true ? 'kubeadm reset' : moveKeys }]
+      ? [
+          controlPlane.hasFailedJoin === true
+            ? emptyMachineStep(name)
+            : { on: name, note: 'empty the machine', run: moveKeys },
+        ]
       : []),
     {
       ...(!wasControlPlane && { when: 'if it is meant to be a control-plane node' }),

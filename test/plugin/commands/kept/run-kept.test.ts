@@ -68,7 +68,7 @@ describe('kept delete', () => {
     expect(nodes.map((node) => existsSync(old(node)))).toEqual([true, false]);
     expect(stdout).toContain('Deleted 1 B.');
     expect(stderr).toContain(`warning: n1: ${onHost('n1')} is kept`);
-    expect(stderr).toContain(`rm -r ${onHost('n1')}`);
+    expect(stderr).toContain(`move ${onHost('n1')} from n1 to another disk`);
   });
 
   test.each([
