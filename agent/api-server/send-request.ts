@@ -24,12 +24,15 @@ export interface ApiResponse {
   readonly body: string;
 }
 
+const usualStartMs = 45_000;
+
 /** Waits until the API server of this node is ready. @throws {Failure} `api-server-not-ready`, with its failed checks. */
 export async function waitForApiServerReady(
   endpoint: ApiServerEndpoint,
   { root, node, progress, signal }: WaitContext,
 ): Promise<void> {
   progress('waiting for the API server');
+  const startMs = performance.now();
   let refusedSinceMs: number | undefined;
   await pollUntil({ timeoutMs: readyTimeoutMs, intervalMs: pollIntervalMs, signal }, async (hasTimedOut) => {
     const response = await checkReadiness(endpoint, { root, signal }).catch((error: unknown) => ({
@@ -50,7 +53,10 @@ export async function waitForApiServerReady(
         next: advise`on the node: $ crictl ps -a --name kube-apiserver; read the newest container's log: $ crictl logs ID; then resume the operation`,
       });
     }
-    progress(`waiting for the API server: ${extractFailedHealthChecks(response.body)}`);
+    // Every API server fails its checks and refuses requests while it starts.
+    if (performance.now() - startMs > usualStartMs) {
+      progress(`waiting for the API server: ${extractFailedHealthChecks(response.body)}`);
+    }
     return keepPolling;
   });
 }

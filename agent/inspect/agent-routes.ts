@@ -1,6 +1,6 @@
 import { agentApi } from '../../core/api/routes/agent.ts';
 import type { CommonQuery } from '../../core/api/routes/query.ts';
-import { Failure } from '../../core/base/errors/failure.ts';
+import { advise, Failure } from '../../core/base/errors/failure.ts';
 import { failureToRecord } from '../../core/base/protocol/failure-record.ts';
 import type { AgentReport, UnfinishedOperation } from '../../core/base/protocol/messages.ts';
 import { protocolNumber } from '../../core/base/protocol/protocol-number.ts';
@@ -43,10 +43,14 @@ export function agentRoutes(etcd: LocalEtcdAccessor, node: string, agentState = 
 
     route(agentApi.members, async ({ query }) => {
       const localEtcd = selectCachedEtcd(query);
-      const memberList = query.allowRemote
-        ? await listMembersFromAnyEndpoint(localEtcd, node)
-        : await inspectMembers(await localEtcd.endpoint(), node);
-      return { ...memberList, openOperation: await agentState.openOperation() };
+      try {
+        const memberList = query.allowRemote
+          ? await listMembersFromAnyEndpoint(localEtcd, node)
+          : await inspectMembers(await localEtcd.endpoint(), node);
+        return { ...memberList, openOperation: await agentState.openOperation() };
+      } catch (error) {
+        throw error instanceof Failure ? await explainMissingEtcd(error, agentState) : error;
+      }
     }),
 
     snapshotRoute(servedMemberOf(etcd, node)),
@@ -60,6 +64,15 @@ export function agentRoutes(etcd: LocalEtcdAccessor, node: string, agentState = 
       return logReply(selectEtcd(query).logs({ previous, follow, tailLines }, signal), node);
     }),
   ];
+}
+
+/** An operation stops etcd by moving its manifest aside, so that the node seems to have none. */
+async function explainMissingEtcd(failure: Failure, { openOperation }: AgentState): Promise<Failure> {
+  const { reason, node } = failure;
+  const operation = reason === 'etcd-not-found' ? await openOperation() : undefined;
+  if (operation === undefined) return failure;
+  const next = advise`$ kubectl etcd operation show ${operation.id}`;
+  return new Failure({ reason, node, what: `etcd does not run while operation ${operation.id} is unfinished`, next });
 }
 
 /** Reports the etcd that was found, or why none was. A node without etcd is a valid result, not an error. */
@@ -84,6 +97,10 @@ async function buildAgentReport(etcd: LocalEtcdAccessor, node: string, agentStat
     };
   } catch (error) {
     if (!(error instanceof Failure)) throw error;
-    return { ...baseReport, noEtcd: failureToRecord(stopReason ?? error, node), warnings: [...agentState.warnings()] };
+    return {
+      ...baseReport,
+      noEtcd: failureToRecord(stopReason ?? (await explainMissingEtcd(error, agentState)), node),
+      warnings: [...agentState.warnings()],
+    };
   }
 }

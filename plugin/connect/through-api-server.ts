@@ -51,7 +51,7 @@ export function connectThroughApi(
     unsupported: unsupported && withFailedExitCode(unsupported),
     open: async (node, signal) =>
       (await import('./agent/exec-stream.ts')).openExecStream(
-        await cluster.bridgeTarget(node.agent?.pod ?? '', node.name),
+        { ...(await cluster.bridgeTarget(node.agent?.pod ?? '', node.name)), podState: node.agent?.reason },
         signal,
       ),
   };

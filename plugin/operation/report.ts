@@ -28,7 +28,7 @@ import type { Terminal } from '../report/terminal.ts';
 import { formatDuration, formatPercent, formatSize } from '../report/units.ts';
 import { getOperationKindMessages } from './kinds.ts';
 import { isPastPreparation } from './resume/find-operation.ts';
-import { describeOperationState, type MergedOperation } from './resume/merged-operation.ts';
+import { describeOperationState, inferProgress, type MergedOperation } from './resume/merged-operation.ts';
 import { allowedCommands, findWays, type Way, type Ways } from './resume/ways.ts';
 import { phaseTimes, phaseRangeDurationMs } from './times.ts';
 import { quotaWarningRatio } from '../../core/base/versions/etcd-versions.ts';
@@ -391,7 +391,7 @@ export async function describeOpenOperation(
 
 /** An operation as `operation list` and `show` print it with `-o json`. */
 export function operationToJsonOutput(operation: MergedOperation) {
-  const { plan, state, open: isOpen, unreached, nodesWithoutRecord } = operation;
+  const { plan, open: isOpen, unreached, nodesWithoutRecord } = operation;
   return {
     id: plan.id,
     title: plan.title,
@@ -401,7 +401,7 @@ export function operationToJsonOutput(operation: MergedOperation) {
     startedAt: plan.createdAt,
     by: plan.by,
     nodes: plan.nodes,
-    phase: state.phase?.name ?? null,
+    phase: inferProgress(operation).phase?.name ?? null,
     coordinator: operation.coordinator ?? null,
     ...allowedCommands(operation),
     notReached: [...unreached.keys()],

@@ -152,7 +152,8 @@ function whySilent(member: MemberWithStatus, report: AgentReport | undefined): s
   // Keep the status short. The agent's full message lists every place that it searched, so that message goes in
   // `errors`.
   if (report?.noEtcd !== undefined) {
-    return report.noEtcd.reason === 'etcd-not-found' ? 'no manifest or unit runs etcd' : report.noEtcd.what;
+    const isMissing = report.noEtcd.reason === 'etcd-not-found' && report.openOperation === undefined;
+    return isMissing ? 'no manifest or unit runs etcd' : report.noEtcd.what;
   }
   if (member.error === undefined) return 'does not answer';
   if (member.otherCluster !== undefined) return 'answers, but has its own cluster';

@@ -53,11 +53,7 @@ export function findProblems(summary: StatusSummary, context: ProblemContext): P
     ...members.filter((row) => row.healthy === false && !isExplained(row, summary, verdicts)).map(rowProblem),
     ...members.flatMap(quotaProblems),
     ...(placement === 'external' ? missingAgentProblems(members) : []),
-    ...summary.nodesWithoutMember.map((node) => ({
-      node,
-      what: 'this control-plane node has no etcd member',
-      next: null,
-    })),
+    ...summary.nodesWithoutMember.map((node) => ({ node, what: 'this node has no etcd member', next: null })),
     ...agentProblems(summary),
     ...problemsOf(false),
   ];

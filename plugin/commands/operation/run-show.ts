@@ -1,6 +1,5 @@
 import type { Message } from '../../../core/base/errors/advice.ts';
 import { advise, exitCode, type ExitCode } from '../../../core/base/errors/failure.ts';
-import type { StepState } from '../../../core/cluster/operation/state.ts';
 import { describeOpenOperation, operationToJsonOutput } from '../../operation/report.ts';
 import {
   describeFencedNode,
@@ -11,6 +10,7 @@ import {
   type MergedOperation,
   type OperationCommandInput,
 } from '../../operation/resume/find-operation.ts';
+import { inferProgress } from '../../operation/resume/merged-operation.ts';
 import { printResult, parseOutputFormat } from '../../report/output.ts';
 import { renderTable } from '../../report/table.ts';
 import { joinMessageLines } from '../../report/text.ts';
@@ -39,18 +39,19 @@ export async function runShow(options: OperationCommandInput): Promise<ExitCode>
 }
 
 function renderOperation(operation: MergedOperation): Message {
-  const { plan, journals, state, open: isOpen } = operation;
+  const { plan, journals, open: isOpen } = operation;
+  const { stateOf } = inferProgress(operation);
   const phaseTimings = phaseTimes(plan, journals);
   // In a closed operation, show pending steps as "not started".
-  const stateText = (stepState: StepState) => (stepState === 'open' && !isOpen ? 'not started' : stepState);
+  const stateText = (stepState: string) => (stepState === 'open' && !isOpen ? 'not started' : stepState);
   const rows = plan.phases.map((phase) => {
     const timing = phaseTimings.find((timing) => timing.phase === phase);
-    const steps = phase.steps.map(({ id, node }) => ({ node, state: stateText(state.steps.get(id) ?? 'open') }));
+    const steps = phase.steps.map((step) => ({ node: step.node, state: stateText(stateOf(step)) }));
     const [differingStep] = steps.filter((step) => step.state !== steps[0]?.state);
     const summary =
       differingStep === undefined
         ? (steps[0]?.state ?? '')
-        : steps.map((step) => `${step.node} ${step.state}`).join(', ');
+        : [...new Set(steps.map((step) => `${step.node} ${step.state}`))].join(', ');
     const duration = timing?.endMs === undefined ? '' : formatDuration(timing.endMs - timing.startMs);
     return { name: phase.name, nodes: [...new Set(phase.steps.map(({ node }) => node))].join(' '), summary, duration };
   });

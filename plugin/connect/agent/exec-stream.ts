@@ -19,6 +19,8 @@ export interface ExecTarget {
   /** TLS options, headers and HTTP agent from the kubeconfig. */
   readonly options: RequestOptions;
   readonly node: string;
+  /** Why the pod wasn't ready when it was listed. */
+  readonly podState?: string | undefined;
 }
 
 const protocols = ['v5.channel.k8s.io', 'v4.channel.k8s.io'];
@@ -67,22 +69,24 @@ export async function openExecStream(target: ExecTarget, signal: AbortSignal): P
       void execRefusedFailure(response, target.node).then(reject, reject);
     });
   });
-  return new ExecStream(socket, target.node);
+  return new ExecStream(socket, target);
 }
 
 class ExecStream extends Duplex {
   readonly #socket: WebSocket;
   readonly #node: string;
+  readonly #podState: string | undefined;
   readonly #pingTimer: NodeJS.Timeout;
   #unansweredPings = 0;
   #isReading = true;
   #hasOutput = false;
   #stderr = Buffer.alloc(0);
 
-  constructor(socket: WebSocket, node: string) {
+  constructor(socket: WebSocket, { node, podState }: ExecTarget) {
     super({ allowHalfOpen: false, highWaterMark: 256 * 1024 });
     this.#socket = socket;
     this.#node = node;
+    this.#podState = podState;
     socket.binaryType = 'nodebuffer';
     socket.on('message', (data: Buffer) => this.#handleMessage(data));
     socket.on('close', () => this.destroy(connectionLostFailure(node, this.#stderr.toString())));
@@ -139,7 +143,7 @@ class ExecStream extends Duplex {
     } else if (data[0] === channelIds.stderr) {
       this.#stderr = Buffer.concat([this.#stderr, body]).subarray(-maxStderrBytes);
     } else if (data[0] === channelIds.status) {
-      this.destroy(remoteExitFailure(body.toString(), this.#stderr.toString(), this.#node));
+      this.destroy(remoteExitFailure(body.toString(), this.#stderr.toString(), this.#node, this.#podState));
     }
   }
 

@@ -80,7 +80,7 @@ export function connectionLostFailure(node: string, stderr: string): Failure {
 }
 
 /** The remote process exited. That is always an error, because `bridge` runs until we disconnect. */
-export function remoteExitFailure(statusText: string, stderr: string, node: string): Failure {
+export function remoteExitFailure(statusText: string, stderr: string, node: string, podState?: string): Failure {
   if (stderr.includes(programMissingText)) {
     return new ProgramMissingFailure({
       reason: 'agent-not-answering',
@@ -111,6 +111,16 @@ export function remoteExitFailure(statusText: string, stderr: string, node: stri
       // Drop the exec URL, which is hundreds of characters long. The kubelet's address follows it anyway.
       why: errorText.replace(/^.*?Post "[^"]*": (?=dial )/, ''),
       next: advise`check that the machine is on; then: $ kubectl etcd doctor --ssh ${`root@${node}`}`,
+    });
+  }
+  // The kubelet refuses the exec itself if the pod has no container, so no program has written to standard error.
+  if (stderr === '' && (podState !== undefined || errorText.includes('container not found'))) {
+    return new Failure({
+      reason: 'agent-not-answering',
+      what: "the agent's pod is not ready",
+      node,
+      why: podState ?? errorText,
+      next: advise`$ kubectl -n kubectl-etcd get pods -o wide`,
     });
   }
   return new Failure({

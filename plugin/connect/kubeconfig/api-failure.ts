@@ -135,6 +135,13 @@ export function isNoResponseFailure(error: unknown): error is Failure {
   return error.reason === 'api-error' && error.cause instanceof ApiStatusError && error.cause.code >= 500;
 }
 
+/** Whether no machine has answered at the API server's address, not even to refuse the connection. */
+export function isHostSilent(error: unknown): boolean {
+  const cause = rootCauseOf(error);
+  // A timeout of our own may also be a hanging API server, on a machine that is up.
+  return isConnectionError(cause) && ['no-route', 'timeout', 'dns'].includes(connectionCauseOf(cause) ?? '');
+}
+
 /** Whether the API server's certificate or its CA has expired. Repairing that requires direct access to the agents. */
 export function isCertificateExpiredFailure(error: unknown): error is Failure {
   return error instanceof Failure && connectionCauseOf(rootCauseOf(error)) === 'tls-expired';

@@ -362,6 +362,7 @@ function describePod({ status }: Pod): string {
   const state = status?.containerStatuses?.[0]?.state;
   const { reason = status?.phase ?? 'not ready', message = status?.message } =
     state?.waiting ?? state?.terminated ?? {};
+  if (reason === 'Running') return 'its pod runs, but Kubernetes has not marked it as ready yet';
   return message === undefined ? reason : `${reason}: ${message}`;
 }
 

@@ -2,9 +2,10 @@
 import { existsSync } from 'node:fs';
 import { delimiter, join } from 'node:path';
 import { inLines, type Message } from '../../../core/base/errors/advice.ts';
-import { advise } from '../../../core/base/errors/failure.ts';
+import { advise, type Failure } from '../../../core/base/errors/failure.ts';
 import { quotedCommand, userCommand } from '../../../core/base/text/shell.ts';
 import { hostOf, isLoopback } from '../../../core/base/network/url.ts';
+import { isHostSilent } from '../../connect/kubeconfig/api-failure.ts';
 import { guessSshDestinations } from '../../connect/ssh/guess-destinations.ts';
 import { pluginFolder } from '../program/node-program.ts';
 import type { FoundMachines } from './find-machines.ts';
@@ -29,16 +30,24 @@ export async function programNameHint(): Promise<string | undefined> {
 
 /**
  * Explains how to connect when neither the API server nor the agents are reachable.
- * @param apiServer the kubeconfig's URL. Its host is suggested for SSH, since it is often a control-plane node.
+ * @param apiServer the kubeconfig's URL, and why it failed. Its host is often a control-plane node, so it is suggested
+ * for SSH, unless nothing answers there.
  */
-export async function connectionAdvice(apiServer: string | undefined, command = 'doctor --fix'): Promise<Message> {
+export async function connectionAdvice(
+  apiServer: { readonly url: string; readonly failure: Failure } | undefined,
+  command = 'doctor --fix',
+): Promise<Message> {
   if (isControlPlaneNode() && !isRoot()) {
     return advise`this machine is a control-plane node, so run the command as root:\n$ ${`sudo ${await pluginCommand()} ${command}`}`;
   }
-  const host =
-    apiServer === undefined || !URL.canParse(apiServer) || isLoopback(apiServer) ? 'NODE' : hostOf(apiServer);
+  const { url = '', failure } = apiServer ?? {};
+  const knownHost = URL.canParse(url) && !isLoopback(url) ? hostOf(url) : undefined;
+  const isSilent = knownHost !== undefined && isHostSilent(failure);
+  const host = isSilent ? 'NODE' : (knownHost ?? 'NODE');
   return inLines([
-    'if the cluster is down, connect to a control-plane node over SSH (nothing has to be installed there):',
+    isSilent
+      ? `nothing answers at ${knownHost}, so connect over SSH to a control-plane node that is up (nothing has to be installed there):`
+      : 'if the cluster is down, connect to a control-plane node over SSH (nothing has to be installed there):',
     advise`$ ${`kubectl etcd ${command} ${quotedCommand`--ssh ${guessSshDestinations([{ name: host, addresses: [] }])}`}`}`,
     'without SSH, unpack the Linux archive on a control-plane node, and run there:',
     advise`$ ${`sudo ./kubectl-etcd ${command}`}`,

@@ -79,14 +79,12 @@ export async function findLocalFallbackDestination(
     }
   }
   if (failure === undefined) return undefined;
-  const advice = isAgentStopped
+  const adviceOnNode = isAgentStopped
     ? advise`this node's agent is installed, but not running; start it:\n$ systemctl start kubectl-etcd-agent`
-    : inLines([
-        canUseThisNode
-          ? advise`if you mean the cluster of this node, ${hostname()}, add --ssh ${localDestination}`
-          : undefined,
-        isClusterUnreachable(failure) ? await connectionAdvice(targetServer?.url, options.command) : undefined,
-      ]);
+    : advise`if you mean the cluster of this node, ${hostname()}, add --ssh ${localDestination}; for another cluster, name one of its nodes there`;
+  const advice = canUseThisNode
+    ? adviceOnNode
+    : await connectionAdvice(targetServer && { url: targetServer.url, failure }, options.command);
   const { reason, what, why, node, exit, advice: originalAdvice } = failure;
   throw new Failure({
     reason,

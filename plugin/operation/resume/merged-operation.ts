@@ -2,8 +2,8 @@ import * as v from 'valibot';
 import { advise, Failure, wrongUsageFailure } from '../../../core/base/errors/failure.ts';
 import type { JournalRecord } from '../../../core/cluster/operation/journal.ts';
 import type { StoredOperation } from '../../../core/cluster/operation/messages.ts';
-import { isNewerPlan, type Plan, allSteps } from '../../../core/cluster/operation/plan.ts';
-import { operationStateOf, type OperationState } from '../../../core/cluster/operation/state.ts';
+import { isNewerPlan, type Phase, type Plan, allSteps } from '../../../core/cluster/operation/plan.ts';
+import { operationStateOf, type OperationState, type StepState } from '../../../core/cluster/operation/state.ts';
 import { operationId } from '../../../core/base/protocol/names.ts';
 import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import { fetchAllOperations, fetchOperation } from '../session.ts';
@@ -134,17 +134,38 @@ export async function fetchMergedOperation(
   });
 }
 
+interface Progress {
+  /** The first phase that isn't known to be done. */
+  readonly phase: Phase | undefined;
+  readonly stateOf: (step: { readonly id: string; readonly node: string }) => StepState | 'unknown';
+}
+
+/**
+ * How far an operation has got, also on the nodes that don't answer. A phase begins only when the earlier ones are done
+ * on every node. This is only for display: resuming and rolling back go by the journals.
+ */
+export function inferProgress({ plan, state, unreached }: OperationStatus): Progress {
+  const lastBegun = plan.phases.findLastIndex(({ steps }) => steps.some(({ id }) => state.steps.has(id)));
+  const earlierSteps = state.undoing ? [] : plan.phases.slice(0, Math.max(0, lastBegun)).flatMap(({ steps }) => steps);
+  const stateOf: Progress['stateOf'] = ({ id, node }) => {
+    if (!unreached.has(node)) return state.steps.get(id) ?? 'open';
+    return earlierSteps.some((step) => step.id === id) ? 'done' : 'unknown';
+  };
+  return { stateOf, phase: plan.phases.find(({ steps }) => steps.some((step) => stateOf(step) !== 'done')) };
+}
+
 /** An operation's state in a few words: `done`, `stopped in check on cp1`, `rolled back`. */
-export function describeOperationState({ plan, state, open: isOpen, unreached, coordinator }: MergedOperation): string {
+export function describeOperationState(operation: MergedOperation): string {
+  const { plan, state, open: isOpen, unreached, coordinator } = operation;
   const outcomes = [...new Set(state.closed.values())];
   if (!isOpen && outcomes.length > 0) return outcomes.join(', ');
-  const { phase } = state;
+  const { phase, stateOf } = inferProgress(operation);
   if (phase === undefined) return outcomes.length > 0 ? 'done, not closed everywhere' : 'done, not closed';
   if (coordinator !== undefined && !state.undoing) return `running ${phase.name}, coordinated by ${coordinator}`;
   const pendingNodes =
     state.undoing && outcomes.length > 0
       ? plan.nodes.filter((node) => !state.closed.has(node))
-      : phase.steps.filter(({ id }) => state.steps.get(id) !== 'done').map(({ node }) => node);
+      : phase.steps.filter((step) => stateOf(step) !== 'done').map(({ node }) => node);
   const nodes = [...new Set(pendingNodes)].join(', ');
   const unreachableNodes = [...unreached.keys()].filter((node) => pendingNodes.includes(node));
   const suffix = unreachableNodes.length === 0 ? '' : ` (${unreachableNodes.join(', ')} not reached)`;

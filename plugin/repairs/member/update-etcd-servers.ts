@@ -144,8 +144,8 @@ function externalEtcdFollowUps(
   if (isRejoin === true) return [];
   return [
     {
-      what: "the installer's configuration still lists the old members, and an upgrade would point the API servers at them again",
-      next: advise`with kubeadm, set etcd.external.endpoints to ${newUrls.join()}: $ kubectl -n kube-system edit configmap kubeadm-config`,
+      what: "an upgrade takes the API servers' list of members from the installer's configuration, which was not checked",
+      next: advise`with kubeadm, make sure that etcd.external.endpoints lists the members that are meant to stay (now ${newUrls.join()}): $ kubectl -n kube-system edit configmap kubeadm-config`,
     },
   ];
 }

@@ -63,7 +63,7 @@ export function planInitialClusterUpdate({
       const otherEndpoints = endpoints.filter(({ name }) => name !== etcdSetup?.name);
       const phase = createPhase(
         `manifest-${node}`,
-        `restart etcd with a manifest that lists all ${members.length} members`,
+        `restart etcd with ${etcdSetup?.host === 'systemd' ? 'a configuration' : 'a manifest'} that lists all ${members.length} members`,
         [
           { node, does: { kind: 'settle', endpoints } },
           // Stop the API server too. Before starting the new etcd, the kubelet asks the API server to delete the old

@@ -294,7 +294,7 @@ test('reports members without a node and nodes without a member', () => {
   expect(document.members[1]).toMatchObject({ name: 'infra3', node: null });
   expect(document.problems.map(({ node, what }) => `${node ?? '-'}: ${what}`)).toEqual([
     '-: member infra3 answers, but is not on any control-plane node of this cluster',
-    'cp9: this control-plane node has no etcd member',
+    'cp9: this node has no etcd member',
     'cp9: no agent on this node',
   ]);
 });

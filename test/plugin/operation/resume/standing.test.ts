@@ -14,6 +14,12 @@ test.each<[what: string, n1: string, n2: string | undefined, stands: string]>([
   ['is in its second phase', 'stage done, build begun', '', 'stopped in build on n1, n2'],
   ['has failed on one node', built, 'build failed', 'stopped in build on n2'],
   ['needs an unreachable node', built, undefined, 'stopped in build on n2 (n2 not reached)'],
+  [
+    'got past a phase of an unreachable node',
+    `${built}, stop done`,
+    undefined,
+    'stopped in stop on n2 (n2 not reached)',
+  ],
   ['is in a phase that changes a node', `${built}, stop begun`, 'build done, stop done', 'stopped in stop on n1'],
   ['has finished but is still open', all, 'build done, stop done', 'done, not closed'],
   [
