@@ -22,13 +22,16 @@ const etcdUnavailablePattern = /error creating (?:leases|storage factory)/i;
 
 /** Whether a component kept exiting only because a dependency was down, as happens after a boot or during an outage. */
 export function isLoopCausedByDependency(
-  { role, restartLoop }: ObservedComponent,
+  { role, state, restartLoop }: ObservedComponent,
   components: readonly ObservedComponent[],
 ): boolean {
   if (restartLoop === undefined || restartLoop.endedBy === 'memory') return false;
   const { endedAt = '', livedMs = 0, error = '' } = restartLoop;
-  const wasDown = ({ state, startedAt = '' }: ObservedComponent) =>
-    (state !== 'working' && state !== 'unknown') || Date.parse(startedAt) > Date.parse(endedAt) - livedMs;
+  // These hooks wait for etcd's quorum. An API server that is ready has got past all of them.
+  if (role === 'kube-apiserver' && state === 'working' && error.includes('PostStartHook')) return true;
+  const wasDown = (other: ObservedComponent) =>
+    (other.state !== 'working' && other.state !== 'unknown') ||
+    Date.parse(other.startedAt ?? '') > Date.parse(endedAt) - livedMs;
   return (
     etcdUnavailablePattern.test(error) ||
     components.some((other) => dependenciesByRole[role]?.includes(other.role) === true && wasDown(other))

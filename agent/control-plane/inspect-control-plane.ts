@@ -67,6 +67,7 @@ export async function inspectControlPlane(host: ControlPlaneContext): Promise<Co
       endpoint,
       stalledOperation: (await host.stalled?.())?.id,
       renamedTo: await mismatchedKubeletNodeName(pods, host),
+      hasLostConfiguration: (await hasLostConfiguration(observations, host.root)) || undefined,
     }),
   };
 }
@@ -141,6 +142,19 @@ async function findSettingFiles(observation: ComponentObservation, root: HostFil
     namedLines(complaintOf(observation), changedLines('', texts[index] ?? '')).some((line) => !line.startsWith('[')),
   );
   return namedFiles.length > 0 ? namedFiles : files;
+}
+
+/** Without a manifest, no flag names the certificates, so no other check notices that they are gone too. */
+async function hasLostConfiguration(
+  observations: readonly ComponentObservation[],
+  root: HostFilesystem,
+): Promise<boolean> {
+  const pods = observations.filter(({ runsAs }) => runsAs.by === 'static-pod');
+  if (pods.length === 0 || pods.some(({ fault }) => fault?.kind !== 'manifest-missing')) return false;
+  const names = await Promise.all(
+    ['', '/pki', '/pki/etcd', '/ssl'].map(async (folder) => (await root.namesIn(`/etc/kubernetes${folder}`)) ?? []),
+  );
+  return !names.flat().some((name) => /\.(?:conf|crt|key)$/.test(name));
 }
 
 async function awaitsRebuild({ root, etcd }: ControlPlaneContext): Promise<boolean> {

@@ -5,7 +5,7 @@ import { logStartsFromEmptyCluster } from '../../core/cluster/view/compare-data.
 import { openDatabase } from '../../core/data/database/open-database.ts';
 import { type SnapshotSummary, readFileSummary } from '../../core/data/database/summary.ts';
 import { omitUndefined } from '../../core/base/encoding/defined.ts';
-import { findUnmountedFstabEntry } from '../../core/base/files/mount-table.ts';
+import { findUnmountedFstabEntry, memoryMountOf } from '../../core/base/files/mount-table.ts';
 import { openFile, type RandomAccessSource } from '../../core/base/files/source.ts';
 import { findClusterOrigin, kubeSystemKey } from '../../core/data/keyspace/cluster-uid.ts';
 import type { NodeState } from '../../core/cluster/operation/messages.ts';
@@ -27,6 +27,7 @@ import { GrpcError } from '../../core/cluster/grpc/session.ts';
 import { hasMemberFolder } from '../host/fs/paths.ts';
 import { findLockHolderPid } from '../host/fs/lock-holder.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';
+import { readProcessStartTime } from '../host/proc.ts';
 import type { StaticPodManifests } from '../runtime/manifest-directory.ts';
 import type { LocalEtcdAccessor } from '../setups/local-etcd.ts';
 import { readClusterOrigin } from './cluster-identifiers.ts';
@@ -146,6 +147,8 @@ export async function inspectMemberData(
       detached,
       deletion,
       setUpAt,
+      joinedAt: await readJoinTime(etcd, root),
+      volatile: await findVolatileFolder(etcd, root),
       missingMount,
       writes: writeStatus,
       isServing: hasQuorum,
@@ -300,6 +303,34 @@ async function readSetupTime(
   const files = [certFile ?? [], host === 'static-pod' || host === 'process' ? source : []].flat();
   const times = await Promise.all(files.map((file) => readWriteTime(file, root)));
   return times.filter((time) => time !== undefined).sort()[0];
+}
+
+/**
+ * kubeadm points kubelet.conf at the kubelet's rotating certificate only once the cluster has issued one. Before that,
+ * the file has an embedded certificate, and is older than the cluster.
+ */
+async function readJoinTime({ host }: EtcdSetup, root: HostFilesystem): Promise<string | undefined> {
+  const file = '/etc/kubernetes/kubelet.conf';
+  const text = host === 'static-pod' ? await root.readTextIfExists(file).catch(() => undefined) : undefined;
+  return text?.includes('kubelet-client-current.pem') === true ? await readWriteTime(file, root) : undefined;
+}
+
+async function findVolatileFolder(
+  { host, dataDir, source, configFile = source }: EtcdSetup,
+  root: HostFilesystem,
+): Promise<NodeData['volatile']> {
+  // A cluster in local mode is meant to be temporary.
+  if (host === 'process') return undefined;
+  const path = await root.canonical(dataDir);
+  const memoryMount = memoryMountOf(path, (await root.readTextIfExists('/proc/1/mountinfo')) ?? '');
+  if (memoryMount === undefined && !path.startsWith('/tmp/')) return undefined;
+  const [boot, editedAt] = await Promise.all([readProcessStartTime(root, 1), readWriteTime(configFile, root)]);
+  const wasInUse = boot !== undefined && editedAt !== undefined && editedAt < boot.startedAt;
+  return {
+    folder: memoryMount ?? '/tmp',
+    isInMemory: memoryMount !== undefined,
+    ...(wasInUse && { emptiedAt: boot.startedAt }),
+  };
 }
 
 function readWriteTime(path: string, root: HostFilesystem): Promise<string | undefined> {

@@ -50,6 +50,7 @@ export function adaptAdviceToCluster(findings: readonly Finding[], cluster: Clus
           installer === undefined ? withKubeadmConfiguration(step, cluster) : adaptAdviceToInstaller(installer, step),
         )
         .map((step) => (hasQuorum || !needsQuorum(step) ? step : withCondition('once quorum is back', step)))
+        .map((step) => deferUntilMachineIsBack(step, cluster))
         .flatMap((step) => adaptToOpenOperation(step, cluster))
         .map((step) => adaptToOtherEtcd(step, cluster.etcd));
       const evidence = finding.evidence.concat(originalSteps.some(isRenewal) ? (renewalAdvice?.refusal ?? []) : []);
@@ -131,6 +132,18 @@ function adaptJoinStep(step: RepairStep, cluster: Cluster): RepairStep[] {
 function deferUntilDiskRepair(step: AdviceStep, cluster: Cluster): AdviceStep {
   const nodes = nodesWithBlockingDisk(step, cluster);
   return nodes.length === 0 ? step : { when: `once the disk on ${nodes.join(', ')} works again`, args: ['doctor'] };
+}
+
+/** Adds a condition to a step that needs a machine on which neither the agent nor etcd answers. */
+function deferUntilMachineIsBack(step: AdviceStep, { nodes, members }: Cluster): AdviceStep {
+  const { on, when, args = [] } = step;
+  const nodeArgument = args.find((_, index) => args[index - 1] === '--node' || (index === 1 && args[0] === 'logs'));
+  const target = nodes.find(({ name }) => name === (on ?? nodeArgument));
+  const member = members.find(({ node }) => node === target?.name);
+  const isDown = target !== undefined && target.details === undefined && member?.standing !== undefined;
+  return isDown && member.status === undefined && when === undefined
+    ? withCondition(`once you can reach ${target.name}`, step)
+    : step;
 }
 
 function needsQuorum(step: AdviceStep): boolean {

@@ -1,7 +1,7 @@
 /** Folds each consequence into its cause, and decides the order of the findings. Pure. */
 import { stepRunsAnyCommand, toAdviceStep } from '../../core/base/errors/advice.ts';
-import { reachableNodes, type Cluster } from '../cluster/cluster.ts';
-import type { RepairStep } from '../repairs/repair.ts';
+import { reachableNode, reachableNodes, type Cluster } from '../cluster/cluster.ts';
+import type { Repair, RepairStep } from '../repairs/repair.ts';
 import { type Consequences, consequences } from './consequences.ts';
 import { type Finding, isCause, severityOrder, standingOf } from './finding.ts';
 import { type CausePair, isUnexplained, namesCause } from './own-evidence.ts';
@@ -32,17 +32,64 @@ export function traceCauses(findings: readonly Finding[], cluster: Cluster): Fin
     if (link !== undefined) links.set(effect, link);
   }
   return findings.flatMap((finding) => {
-    const { kind, sharesSteps } = links.get(finding) ?? {};
+    const { kind, sharesSteps, cause } = links.get(finding) ?? {};
     if (kind === undefined) return finding;
     if (kind === 'disproves') return [];
     const root = rootOf(finding);
-    const effect = { ...finding, causedBy: { rule: root.rule, what: root.what } };
-    if (sharesSteps) return { ...effect, sharesSteps };
+    const causedBy = { rule: root.rule, what: root.what };
+    if (sharesSteps) return { ...finding, causedBy, sharesSteps };
+    // A consequence gets no repair while its cause stands. `explains` is the same fault, which either repair may cure.
+    // A disk's fault may be known only from an old error, and `nodesWithBlockingDisk` tells whether it stands.
+    const mustWait = kind !== 'explains' && cause?.rule !== 'disk-unwritable';
+    const effect = { ...finding, causedBy, ...(mustWait && { remedies: [] }) };
     if (kind === 'is-named' || !isCause(root)) return effect;
     const snapshotSteps = finding.commands.map(toAdviceStep).filter(isSafetySnapshot);
     // Restart nothing while the cluster may be on the wrong data.
     const isOnWrongData = partOfFinding(root) === 'data' || root.rule === 'cluster-of-its-own';
     return { ...effect, commands: [...snapshotSteps, ...root.commands], ...(isOnWrongData && { remedies: [] }) };
+  });
+}
+
+/** The repairs that end by starting pods, and can't cure a kubelet or a runtime. */
+const restartingRepairs: readonly Repair['kind'][] = ['renew', 'rejoin', 'start', 'config-set'];
+
+/**
+ * Holds back a finding's repairs while the kubelet or the runtime is down on each of its nodes, for a proven reason of
+ * its own. They would fail, and the finding may be no more than a sign of the same damage. The component's finding
+ * takes over the severity, so that it comes first.
+ */
+export function waitForSupervisors(findings: readonly Finding[], cluster: Cluster): Finding[] {
+  const blockers = findings.filter(
+    (finding) =>
+      finding.rule === 'component-down' &&
+      (finding.part === 'runtime' || finding.part === 'kubelet') &&
+      finding.causedBy === undefined &&
+      isCause(finding) &&
+      finding.where.every((node) => reachableNode(cluster, node)?.details.etcd?.host !== 'systemd'),
+  );
+  const restarts = ({ kind }: Pick<Repair, 'kind'>) => restartingRepairs.includes(kind);
+  const isHeldStep = ({ repair }: RepairStep) => repair !== undefined && restarts(repair);
+  const blockersOf = ({ where, causedBy, commands }: Finding) => {
+    const perNode = where.map((node) => blockers.find((blocker) => blocker.where.includes(node)));
+    const isHeld =
+      causedBy === undefined && commands.map(toAdviceStep).some(isHeldStep) && !perNode.includes(undefined);
+    return isHeld ? perNode.flatMap((blocker) => blocker ?? []) : [];
+  };
+  return findings.map((finding) => {
+    if (blockers.includes(finding)) {
+      const isCritical = findings.some((held) => held.severity === 'critical' && blockersOf(held).includes(finding));
+      return isCritical ? { ...finding, severity: 'critical' } : finding;
+    }
+    const [blocker] = blockersOf(finding);
+    if (blocker === undefined) return finding;
+    const when = `once ${blocker.component ?? ''} works on ${finding.where.join(', ')}`;
+    return {
+      ...finding,
+      remedies: (finding.remedies ?? []).filter((remedy) => !restarts(remedy)),
+      commands: finding.commands
+        .map(toAdviceStep)
+        .map((step) => (isHeldStep(step) ? { when, args: ['doctor', '--fix'] } : step)),
+    };
   });
 }
 

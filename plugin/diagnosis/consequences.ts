@@ -86,6 +86,9 @@ export const consequences: readonly Consequences[] = [
     explains: ['endpoint-down', 'kubeconfig-server-down'],
     isClusterWide: true,
   },
+  // A manifest that is written again would only point to the lost keys.
+  { of: ['configuration-lost'], disproves: [...componentDownRules, 'node-without-member', 'restore-refused'] },
+  { of: ['configuration-lost'], stops: 'member', explains: [...etcdDownRules, 'kubeconfig-server-down'] },
   {
     of: ['rebuild-unfinished'],
     disproves: [...etcdDownRules, ...componentDownRules, ...rulesAbout('certificates'), 'restore-refused'],
@@ -123,6 +126,7 @@ export const consequences: readonly Consequences[] = [
     disproves: ['quorum-unknown'],
   },
   { of: componentDownRules, when: blocksEtcd, stops: 'member' },
+  { of: ['component-starting'], when: ({ cause }) => cause.part === 'member', stops: 'member' },
 
   {
     of: addressRules,
@@ -175,6 +179,10 @@ export const consequences: readonly Consequences[] = [
   // Their rules look at the configured folder, which doesn't hold the data.
   { of: ['data-detached', 'data-stale'], disproves: ['member-set-back', 'initial-cluster-alone'] },
   { of: ['data-elsewhere'], disproves: dataLossRules },
+  // These have the steps that take etcd off the folder.
+  { of: emptyClusterRules, disproves: ['data-volatile', 'kubeadm-data-dir-differs'] },
+  // Recording that folder in kubeadm's configuration would make the fault permanent.
+  { of: ['data-volatile'], disproves: ['kubeadm-data-dir-differs'] },
   { of: wrongDataRules, stops: 'member' },
   { of: emptyClusterRules, explains: missingObjectRules, isClusterWide: true },
   { of: ['restore-unfinished'], when: isCritical, stops: 'member', explains: ['member-down', 'cluster-of-its-own'] },

@@ -74,6 +74,8 @@ const maxGapMs = 12 * 3_600_000;
 /** The member's data in the folder that etcd used, until its configuration was changed to point at an empty one. */
 function inFormerFolder({ name, data, details, controlPlane }: ReachableNode, cluster: Cluster): BetterCopy[] {
   if (data === undefined || data.missingMount !== undefined || details.fencedBy !== undefined) return [];
+  // etcd has run on other data since it left this folder, until a reboot erased that data.
+  if (data.volatile?.emptiedAt !== undefined) return [];
   // A pod that doesn't mount etcd's data has its own finding, with more precise steps.
   if (controlPlane?.components.some(lacksDataMount) === true) return [];
   const { own, setAside, setUpAt = '', folderChangedAt } = data;

@@ -1,7 +1,7 @@
 import type { ExitCode } from '../../core/base/errors/failure.ts';
 import type { Cluster } from '../cluster/cluster.ts';
 import { adaptAdviceToCluster } from './adapt-advice.ts';
-import { sortFindings, traceCauses } from './causes.ts';
+import { sortFindings, traceCauses, waitForSupervisors } from './causes.ts';
 import { doesControlPlaneWork, listChecks, type Check } from './checks.ts';
 import { copiesFrom } from './copies.ts';
 import { findCutShortChecks } from './cut-short.ts';
@@ -51,6 +51,7 @@ import { backupsFoundRule, hasNoUsableData } from './rules/found-backups.ts';
 import { leasesRule } from './rules/kubernetes/leases.ts';
 import { kubernetesProblemsRule } from './rules/kubernetes/problems.ts';
 import { kubernetesUncheckedRule, kubernetesWritesRule, webhookBlocksExecRule } from './rules/kubernetes/writes.ts';
+import { configurationLostRule } from './rules/lost-configuration.ts';
 import { strayManifestCopyRule, unreadableManifestRule, wouldStartNewClusterRule } from './rules/manifests.ts';
 import {
   evenVoterCountRule,
@@ -79,7 +80,7 @@ import {
 } from './rules/missing-data.ts';
 import { kubeadmDataDirRule, kubeadmSettingsRule } from './rules/kubeadm-settings.ts';
 import { clusterNewerThanNodesRule } from './rules/newer-than-nodes.ts';
-import { dataDetachedRule, disabledAtBootRule } from './rules/next-start.ts';
+import { dataDetachedRule, dataVolatileRule, disabledAtBootRule } from './rules/next-start.ts';
 import { objectsUnreadableRule } from './rules/objects.ts';
 import {
   memberIsolatedRule,
@@ -146,6 +147,7 @@ const rules: readonly Rule[] = [
   noAgentRunningRule,
   mountMissingRule,
   dataDetachedRule,
+  dataVolatileRule,
   podDiskFullRule,
   dataElsewhereRule,
   keysDeletedRule,
@@ -156,6 +158,7 @@ const rules: readonly Rule[] = [
   sharedKeysLostRule,
   nodeRenamedRule,
   nodeResetRule,
+  configurationLostRule,
   clusterNewerThanNodesRule,
   restoreUnfinishedRule,
   memberAheadOfClusterRule,
@@ -277,6 +280,7 @@ function explainFindings(rawFindings: readonly Finding[], cluster: Cluster): Rep
   let findings = traceCauses(rawFindings, cluster);
   findings = findings.map((finding) => withEvidence(finding, cluster));
   findings = withDifferences(sortFindings(findings), cluster);
+  findings = waitForSupervisors(findings, cluster);
   // A difference may have turned out to be a proof, so sort again.
   findings = withUnprovenAnswer(sortFindings(findings), cluster);
   return adaptAdviceToCluster(findings, cluster);

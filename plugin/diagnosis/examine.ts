@@ -1,8 +1,9 @@
 /** Inspects and diagnoses the cluster for `doctor`, and does so again if it changes meanwhile. */
 import { inspectionApi } from '../../core/api/routes/inspection.ts';
 import { advise, catchFailure, Failure } from '../../core/base/errors/failure.ts';
+import type { Component } from '../../core/base/protocol/control-plane.ts';
 import type { NodeDetails } from '../../core/base/protocol/inspection.ts';
-import { clusterOf, reachableNodes, type Cluster } from '../cluster/cluster.ts';
+import { clusterOf, reachableNode, reachableNodes, type Cluster } from '../cluster/cluster.ts';
 import { busyAgentTimeoutMs } from '../cluster/inspect.ts';
 import { askAgent } from '../connect/agent/ask-agents.ts';
 import { getNodeByName, type ClusterConnection } from '../connect/agent/connection.ts';
@@ -26,7 +27,7 @@ export async function inspectAndDiagnose(
   earlierCluster: Cluster | undefined,
 ): Promise<DiagnosisResult> {
   const declaredDead = input.flags.dead;
-  const cluster = withEarlierCorruption(await inspect(input), earlierCluster);
+  const cluster = withoutEndedLoops(withEarlierCorruption(await inspect(input), earlierCluster), earlierCluster);
   const unknownNames = declaredDead.filter((name) => !isKnownNodeOrMember(name, cluster));
   // Reject unknown `--dead` names on the first inspection. After that, a remedy may have removed the named member, so
   // reject only a member that still exists: its node has answered late, under another name.
@@ -94,6 +95,30 @@ export function withEarlierCorruption(cluster: Cluster, earlierCluster: Cluster 
     return hasSameData
       ? { ...node, data: { ...data, own: { alteredCount: earlierData.alteredCount, ...data.own } } }
       : node;
+  });
+  return clusterOf({ ...cluster, nodes });
+}
+
+/**
+ * Drops the restart loops of the components that need etcd, if this run has seen the quorum return. Their agent can't
+ * tell that they exited for lack of a quorum. A component that exits again has another start time, and is reported.
+ */
+export function withoutEndedLoops(cluster: Cluster, earlierCluster: Cluster | undefined): Cluster {
+  if (earlierCluster === undefined || cluster.quorum !== 'kept') return cluster;
+  const nodes = cluster.nodes.map((node) => {
+    const { controlPlane } = node;
+    const earlierComponents = reachableNode(earlierCluster, node.name)?.controlPlane?.components;
+    const hasEnded = ({ name, role, state, startedAt, restartLoop }: Component) => {
+      const earlier = earlierComponents?.find((component) => component.name === name);
+      const wasDropped = earlier !== undefined && earlier.startedAt === startedAt && earlier.restartLoop === undefined;
+      const isExplained = role.startsWith('kube-') && ['itself', 'probe'].includes(restartLoop?.endedBy ?? '');
+      return isExplained && state !== 'exiting' && (earlierCluster.quorum !== 'kept' || wasDropped);
+    };
+    if (controlPlane?.components.some(hasEnded) !== true) return node;
+    const components = controlPlane.components.map((component) =>
+      hasEnded(component) ? { ...component, restartLoop: undefined, lastLines: undefined } : component,
+    );
+    return { ...node, controlPlane: { ...controlPlane, components } };
   });
   return clusterOf({ ...cluster, nodes });
 }

@@ -27,11 +27,14 @@ import {
   isMarkedUnused,
   isUnusedRestore,
 } from './keep-copy.ts';
+import { findVolatileFolders } from './volatile-data.ts';
 
 export interface PreviousClusterEvidence {
   readonly text: string;
   /** Set for a backup that has no known connection to these nodes. Such a backup alone isn't evidence of data loss. */
   readonly isUnrelated?: boolean;
+  /** Set for a snapshot that is only offered beside a newer folder of its cluster. It alone is no evidence either. */
+  readonly isFallback?: boolean;
   /** Set if the older cluster's data can be brought back from here. */
   readonly recovery?: {
     readonly revision: number;
@@ -71,7 +74,7 @@ export function findPreviousClusterEvidence(cluster: Cluster): PreviousClusterEv
     ...evidenceFromBackups(newCopy, cluster),
     ...evidenceFromNodes(newCopy, cluster),
   ];
-  if (evidence.every(({ isUnrelated }) => isUnrelated === true)) return [];
+  if (evidence.every(({ isUnrelated, isFallback }) => isUnrelated === true || isFallback === true)) return [];
   const rank = ({ recovery }: PreviousClusterEvidence) =>
     recovery?.isInterim === true ? 0 : (recovery?.revision ?? 0);
   return evidence.sort((a, b) => rank(b) - rank(a));
@@ -105,6 +108,7 @@ export const unrelatedBackupRule: Rule = (cluster) => {
       ? []
       : evidenceFromBackups(newCopy, cluster);
   return backups
+    .filter(({ isFallback }) => isFallback !== true)
     .slice(0, 1)
     .map(({ text }) => ({
       severity: 'info',
@@ -177,10 +181,10 @@ function evidenceFromBackups(newCopy: NodeDataCopy, cluster: Cluster): PreviousC
     dead: cluster.deadNodes,
     because: justifyReplacingEmptyCluster(newCopy),
   } as const;
-  const predatesCluster = (time: string) => Date.parse(time) < Date.parse(newCopy.createdAt ?? '');
+  const isEarlier = (time: string) => Date.parse(time) < Date.parse(newCopy.createdAt ?? '');
   const storeEvidence = [newestVerifiedRestorePoint(cluster.nodes.flatMap(({ backups }) => backups ?? [])) ?? []]
     .flat()
-    .filter(({ time, revision }) => revision > newCopy.newestRevision || predatesCluster(time))
+    .filter(({ time, revision }) => revision > newCopy.newestRevision || isEarlier(time))
     .map(({ name, store, time, revision }) => ({
       text: `the backup of ${time} in ${store} is at revision ${revision}`,
       recovery: { revision, repairs: [{ ...baseRepair, snapshot: name, store }], isTrusted: true },
@@ -194,7 +198,8 @@ function evidenceFromBackups(newCopy: NodeDataCopy, cluster: Cluster): PreviousC
   const leftoverUids = listMemberDataCopies(cluster.view)
     .filter((copy) => isFromNewerCluster(newCopy, copy) && mayBeLeftover(copy, newCopy, cluster.identity.uid))
     .flatMap(({ uid }) => uid ?? []);
-  const nodeEvidence = choosePerCluster(backupsOnNodes(cluster)).flatMap(({ best, rivals }) => {
+  const choices = choosePerCluster(backupsOnNodes(cluster));
+  const nodeEvidence = choices.flatMap(({ best, rivals }) => {
     const { node, path, url, verdict, isOpenToOthers } = best;
     if (
       verdict.state !== 'intact' ||
@@ -210,7 +215,7 @@ function evidenceFromBackups(newCopy: NodeDataCopy, cluster: Cluster): PreviousC
     // Ignore a backup taken after the running cluster was created. It may, for example, be of an empty cluster that ran
     // here while the data path was wrong.
     if (hasSameCa && isAfterClusterCreation(best.identity.takenAt, newCopy)) return [];
-    const isOlder = hasSameCa && predatesCluster(best.identity.takenAt ?? best.modifiedAt);
+    const isOlder = hasSameCa && isEarlier(best.identity.takenAt ?? best.modifiedAt);
     if (revision <= newCopy.newestRevision && !isOlder) return [];
     return {
       text: [
@@ -232,7 +237,27 @@ function evidenceFromBackups(newCopy: NodeDataCopy, cluster: Cluster): PreviousC
       },
     };
   });
-  return [...storeEvidence, ...nodeEvidence];
+  // A folder may have the very state that a restore by hand was meant to undo, so its cluster's newest snapshot is
+  // offered too. The agents verify only the best copy, and leave this one to `restore`.
+  const snapshotEvidence = choices.flatMap(({ best: folder }) => {
+    const { clusterUid = newCopy.uid, revision: folderRevision } = folder.identity;
+    const { node, path, url, identity } =
+      backupsOnNodes(cluster).find(
+        ({ kind, identity, verdict }) =>
+          kind === 'file' &&
+          verdict.state !== 'damaged' &&
+          identity?.clusterUid === clusterUid &&
+          (identity?.revision ?? Infinity) < folderRevision,
+      ) ?? {};
+    if (!movedFolderUrls.includes(folder.url) || clusterUid === newCopy.uid || !url || !identity) return [];
+    const repair = { ...baseRepair, snapshot: url, differentCluster: differentClusterUid(clusterUid, cluster) };
+    return {
+      text: `${path} on ${node} is an earlier snapshot of that cluster, at revision ${identity.revision}`,
+      isFallback: true,
+      recovery: { revision: identity.revision, repairs: [repair], isTrusted: false },
+    };
+  });
+  return [...storeEvidence, ...nodeEvidence, ...snapshotEvidence];
 }
 
 function evidenceFromNodes(newCopy: NodeDataCopy, cluster: Cluster): PreviousClusterEvidence[] {
@@ -263,8 +288,15 @@ function evidenceFromNodes(newCopy: NodeDataCopy, cluster: Cluster): PreviousClu
   const otherEmptyNodes = cluster.view.others
     .flatMap(({ copies }) => copies.filter(isEmptyCopy))
     .map(({ node }) => node);
+  const servingNodes = dataOfServingMembers(cluster.view).map(({ node }) => node);
+  // The cluster must have begun after the reboot. Otherwise the member has got its data back from the others.
+  const rebootLines = findVolatileFolders(cluster)
+    .filter(({ node, emptiedAt }) => servingNodes.includes(node) && predatesCluster(emptiedAt, newCopy))
+    .map(({ node, emptiedAt = '' }) => `${node} was rebooted at ${emptiedAt.slice(0, 19)}Z, which erased that folder`);
   return [
+    ...(rebootLines.length === servingNodes.length ? rebootLines : []),
     ...evidenceLines,
+    ...evidenceFromKubelets(newCopy, cluster),
     ...(wasAlwaysAlone && isEmptyCopy(newCopy) && otherEmptyNodes.length > 0
       ? [`nothing was ever written to it, and etcd on ${otherEmptyNodes.join(', ')} is empty too`]
       : []),
@@ -273,6 +305,25 @@ function evidenceFromNodes(newCopy: NodeDataCopy, cluster: Cluster): PreviousClu
       : []),
     ...(hasOtherUid ? ['its kube-system namespace is not the one that the agents were installed for'] : []),
   ].map((text) => ({ text }));
+}
+
+/** Whether `time` is known, and the cluster was created later or is still empty. */
+function predatesCluster(time: string | undefined, newCopy: NodeDataCopy): boolean {
+  return time !== undefined && (isEmptyCopy(newCopy) || Date.parse(time) < Date.parse(newCopy.createdAt ?? ''));
+}
+
+/**
+ * A node can't have joined a cluster before that cluster was created. If kubeadm's configuration is back, somebody has
+ * set the new cluster up on purpose.
+ */
+function evidenceFromKubelets(newCopy: NodeDataCopy, { view, nodes, etcd }: Cluster): string[] {
+  if (etcd !== undefined || nodes.some(({ kubernetes }) => kubernetes?.configuredVersion !== undefined)) return [];
+  const joinTimes = dataOfServingMembers(view).map(
+    ({ node }) => nodes.find(({ name }) => name === node)?.data?.joinedAt,
+  );
+  if (!joinTimes.every((time) => predatesCluster(time, newCopy))) return [];
+  const state = newCopy.createdAt === undefined ? 'is empty' : `was created at ${newCopy.createdAt.slice(0, 19)}Z`;
+  return [`the kubelet joined its cluster at ${joinTimes[0]?.slice(0, 19) ?? ''}Z, but this cluster ${state}`];
 }
 
 /** The evidence for replacing the new cluster, once there are signs of an older one. */

@@ -50,6 +50,7 @@ export const rulesByPart = {
     'rebuild-unfinished': 'cause',
     'node-renamed': 'cause',
     'node-reset': 'cause',
+    'configuration-lost': 'cause',
   },
   disk: {
     'mount-missing': 'cause',
@@ -94,6 +95,7 @@ export const rulesByPart = {
     'values-corrupt': 'cause',
     salvageable: 'cause',
     'backups-found': 'cause',
+    'data-volatile': 'risk',
     'behind-backup': 'risk',
     'data-set-aside': 'risk',
   },

@@ -36,8 +36,13 @@ const clearances: readonly (readonly [Part, string, (node: ReachableNode, cluste
 
 /** Changes nothing if a proven cause leads the report. @param findings sorted by `sortFindings`. */
 export function withUnprovenAnswer(findings: readonly Finding[], cluster: Cluster): Finding[] {
-  const first = groupByCause(findings).find(({ cause }) => cause.rule !== 'component-starting')?.cause;
-  if (first === undefined || !isUnprovenFailure(first)) return [...findings];
+  // An etcd that is starting may be between two crashes, so its outage gets the step that saves the data too.
+  const isOutage = ({ rule, part }: Finding) =>
+    rule === 'component-starting' && part === 'member' && cluster.quorum === 'lost';
+  const first = groupByCause(findings).find(
+    ({ cause }) => cause.rule !== 'component-starting' || isOutage(cause),
+  )?.cause;
+  if (first === undefined || !(isUnprovenFailure(first) || isOutage(first))) return [...findings];
   const concerns = ({ where }: Finding, node: string) => where.length === 0 || where.includes(node);
   const nodes = reachableNodes(cluster).filter(({ name }) => concerns(first, name));
   const isClear = (part: Part, node: string) =>

@@ -32,6 +32,8 @@ export interface Change {
 
 export interface Ending {
   readonly done: string;
+  /** Set if `done` says that nothing was changed. */
+  readonly hasChangedNothing?: boolean;
   readonly wholeness: Wholeness;
   /** The one command to run next, with its condition. */
   readonly next?: Message | undefined;
@@ -81,13 +83,19 @@ export async function awaitWholeCluster(
 }
 
 /** Prints the last lines of a command: what was done, whether the cluster is whole, and the next command. */
-export function printEnding(terminal: Terminal, { done, wholeness: { gaps, summary }, next }: Ending): void {
+export function printEnding(terminal: Terminal, ending: Ending): void {
+  const {
+    done,
+    hasChangedNothing = false,
+    wholeness: { gaps, summary },
+    next,
+  } = ending;
   const isWhole = gaps.length === 0;
   terminal.addToResult({ whole: isWhole, gaps, next: next ? fitAdvice(next, terminal.runningCommand) : null });
   terminal.note(
     isWhole
       ? `${done}, and the cluster is whole: ${summary}.`
-      : `${done}, but the cluster is not whole: ${gaps.join('; ')}.`,
+      : `${done}, ${hasChangedNothing ? 'and' : 'but'} the cluster is not whole: ${gaps.join('; ')}.`,
     { isPlan: true },
   );
   if (next !== undefined) terminal.note(advise`Next: ${next}`, { isPlan: true });
@@ -162,7 +170,11 @@ function wasDisturbedBy(plan: Plan, { kind, role, nodes, mayClose }: Gap): boole
   );
 }
 
-function nextCommand(gaps: readonly Gap[], cluster: Cluster, { connection }: Change): Message | undefined {
+export function nextCommand(
+  gaps: readonly Gap[],
+  cluster: Cluster,
+  { connection }: { readonly connection: Pick<ClusterConnection, 'route'> },
+): Message | undefined {
   if (gaps.length === 0) return undefined;
   const silentNodes = gaps.find(({ kind }) => kind === 'silent')?.nodes ?? [];
   if (silentNodes.length === 0) return advise`$ kubectl etcd doctor --fix`;

@@ -41,6 +41,15 @@ export function noexecMountOf(path: string, mountinfo: string): string | undefin
   return mount?.options.includes('noexec') === true ? mount.point : undefined;
 }
 
+/** The mount point that holds `path`, if its file system exists only in memory. */
+export function memoryMountOf(path: string, mountinfo: string): string | undefined {
+  const mounts = mountinfo
+    .split('\n')
+    .flatMap((line) => parseMounts(line).map(({ point }) => ({ point, isInMemory: / - (?:tmp|ram)fs /.test(line) })));
+  const mount = findMountOf(path, mounts);
+  return mount?.isInMemory === true ? mount.point : undefined;
+}
+
 /** The paths that a file of one mount namespace may have in another. */
 export function translatePath(path: string, sourceMounts: readonly Mount[], targetMounts: readonly Mount[]): string[] {
   const mount = findMountOf(path, sourceMounts);

@@ -206,6 +206,8 @@ export const controlPlaneReport = v.object({
   awaitsRebuild: v.optional(v.boolean()),
   /** Set if the manifests, the certificates and etcd's data are all gone, as after `kubeadm reset`. */
   wasReset: v.optional(v.boolean()),
+  /** Set if the manifests, the kubeconfigs and the CAs are gone, but the node wasn't reset. */
+  hasLostConfiguration: v.optional(v.boolean()),
   /** What someone has restored on the node since it was reset: files in the PKI folder, or data from a snapshot. */
   putBack: v.optional(v.object({ certificates: v.boolean(), data: v.boolean() })),
   /**

@@ -165,6 +165,18 @@ export const nodeData = v.object({
   deletion: v.optional(massDeletion),
   /** When etcd's certificate or manifest was written, whichever is older. */
   setUpAt: v.optional(v.string()),
+  /** When the kubelet finished joining a cluster. Absent unless kubeadm has set it up completely. */
+  joinedAt: v.optional(v.string()),
+  /** Set if the data directory doesn't survive a reboot. */
+  volatile: v.optional(
+    v.object({
+      /** The mount point of a file system in memory, or else /tmp, which most systems clean at boot. */
+      folder: v.string(),
+      isInMemory: v.boolean(),
+      /** When the node last started, if etcd was already configured to use this directory then. */
+      emptiedAt: v.optional(v.string()),
+    }),
+  ),
   /** When an entry was last added to or removed from the data directory. */
   folderChangedAt: v.optional(v.string()),
   /** A file system that belongs at or above the data directory, but isn't mounted. */

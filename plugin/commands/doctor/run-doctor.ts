@@ -1,5 +1,5 @@
 import type { Message } from '../../../core/base/errors/advice.ts';
-import { advise, wrongUsageFailure, type ExitCode } from '../../../core/base/errors/failure.ts';
+import { advise, exitCode, wrongUsageFailure, type ExitCode } from '../../../core/base/errors/failure.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { CommandInput, ClusterAccessFlags } from '../../connect/context.ts';
 import { whileLoginsFinish } from '../../deliver/machines/overdue-logins.ts';
@@ -9,10 +9,12 @@ import type { DiagnosisResult } from '../../diagnosis/offered-remedies.ts';
 import { validateConfirmationFlags } from '../../report/ask.ts';
 import { parseOutputFormat } from '../../report/output.ts';
 import { checkRemedies } from '../../diagnosis/fix/check-remedies.ts';
+import { describeEnding } from '../../diagnosis/fix/ending.ts';
+import { printEnding } from '../../operation/ending.ts';
 import { applyRemedies } from '../../diagnosis/fix/fix.ts';
 import type { DoctorFlags } from './flags.ts';
 import { capturingTerminal, createRepairer } from '../../diagnosis/fix/repairer.ts';
-import { renderDiagnosis, renderPreview } from './view.ts';
+import { renderDiagnosis, renderPreview, wrapReport } from './view.ts';
 
 type Input = CommandInput<ClusterAccessFlags & DoctorFlags & { readonly ssh?: readonly string[] }>;
 
@@ -56,7 +58,10 @@ export async function runDoctor(input: Input): Promise<ExitCode> {
     },
   );
   const { diagnosis, exit } = diagnose(inspection);
-  const report = { ...diagnosis, findings, ...(fixResult === undefined ? {} : { ran: fixResult.attemptedRemedies }) };
+  const ending = fixResult && describeEnding({ inspection, findings }, fixResult.attemptedRemedies, await input.open());
+  const { gaps = [] } = ending?.wholeness ?? {};
+  const fixFields = fixResult && { ran: fixResult.attemptedRemedies, whole: gaps.length === 0, gaps };
+  const report = { ...diagnosis, findings, ...fixFields };
   const output = renderDiagnosis(report, {
     format,
     paint: context.terminal.paint,
@@ -64,12 +69,16 @@ export async function runDoctor(input: Input): Promise<ExitCode> {
     dead: inspection.deadNodes,
     offersFix: fixResult === undefined && flags.temporaryPods !== true,
   });
-  context.terminal.printAdvice(output, format);
-  if (fixResult?.refusal !== undefined) throw fixResult.refusal;
-  if (fixResult?.attemptedRemedies.length === 0 && diagnosis.critical > 0) {
-    context.terminal.note('--fix has repaired nothing: you have to run the steps in the report yourself.');
+  const { widthColumns } = context.terminal;
+  if (format === 'json' || format === 'yaml' || widthColumns === undefined) {
+    context.terminal.printAdvice(output, format);
+  } else context.terminal.print(wrapReport(context.terminal.layOutAdvice(output), findings, widthColumns));
+  // A refusal has its own next step.
+  if (ending !== undefined) {
+    printEnding(context.terminal, { ...ending, ...(fixResult?.refusal && { next: undefined }) });
   }
-  return exit;
+  if (fixResult?.refusal !== undefined) throw fixResult.refusal;
+  return exit === exitCode.done && gaps.length > 0 ? exitCode.degraded : exit;
 }
 
 function checkFlags(flags: Input['flags']): void {

@@ -1,4 +1,11 @@
-import { adviceLines, adviceText, stepCommand, mapText, type Message } from '../../../core/base/errors/advice.ts';
+import {
+  adviceLines,
+  adviceText,
+  stepCommand,
+  mapText,
+  partsOf,
+  type Message,
+} from '../../../core/base/errors/advice.ts';
 import { omitUndefined } from '../../../core/base/encoding/defined.ts';
 import { advise } from '../../../core/base/errors/failure.ts';
 import { groupByCause, isSafetySnapshot } from '../../diagnosis/causes.ts';
@@ -26,6 +33,8 @@ import {
   joinMessageLines,
   toSingleLineMessage,
   countRows,
+  widthOf,
+  wrapLines,
 } from '../../report/text.ts';
 import { runnableRemedies } from '../../diagnosis/offered-remedies.ts';
 import { type ShownFinding, summarize } from './brief.ts';
@@ -84,6 +93,23 @@ export function renderPreview(findings: readonly ReportedFinding[]): string {
   return ['Some machines have not answered yet. Found so far:', ...(lines.length > 0 ? lines : ['  nothing'])].join(
     '\n',
   );
+}
+
+/** Breaks a report's long lines at spaces, so that the terminal doesn't break words. Commands stay whole. */
+export function wrapReport(report: string, findings: readonly ReportedFinding[], columns: number): string {
+  const commands = findings.flatMap(({ advice }) => advice.flatMap(commandsIn)).map(toSingleLine);
+  const wrap = (line: string) => {
+    const isCommand = line.includes('kubectl etcd ') || commands.some((command) => line.includes(command));
+    if (isCommand || widthOf(line) <= columns) return line;
+    const [margin = ''] = /^(?:\S+ {2,}| +(?:-> |\d+\. )?)/.exec(line) ?? [];
+    const lines = wrapLines(line.slice(margin.length).split(' '), columns - widthOf(margin));
+    return margin + lines.join(`\n${' '.repeat(widthOf(margin))}`);
+  };
+  return report.split('\n').map(wrap).join('\n');
+}
+
+function commandsIn(step: RepairStep): string[] {
+  return partsOf(step).flatMap(({ kind, text }) => (kind === 'command' ? text : []));
 }
 
 function buildDocument(report: Report, problems: readonly Problem[]) {

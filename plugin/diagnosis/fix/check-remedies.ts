@@ -33,6 +33,7 @@ import {
   type RepairStep,
   type JustifiedRepair,
 } from '../../repairs/repair.ts';
+import { rulesOutCopy } from '../../repairs/unusable-data.ts';
 import type { PlannerAnswer, Repairer } from './repairer.ts';
 
 /**
@@ -130,9 +131,18 @@ function applyPlannerAnswers(
     const failure = repair && getPlannerAnswer(repair).failure;
     return repair && failure && refusalToSteps(failure, repair);
   };
+  // A step that can't be planned, such as one with a placeholder, meets the same obstacle as a refused one of its kind.
+  const obstacleTo = (step: RepairStep) =>
+    step.when === undefined && repairToCheck(step).length === 0
+      ? refusedRepairs.find(({ repair, failure }) => repair.kind === step.repair?.kind && !rulesOutCopy(failure))
+      : undefined;
   return {
     ...withAdvice(finding, [
       ...advice.flatMap((step) => {
+        const obstacle = alternativeSteps(step.repair) === undefined ? obstacleTo(step) : undefined;
+        if (obstacle !== undefined) {
+          return [...refusalToSteps(obstacle.failure, obstacle.repair), withCondition('once that is done', step)];
+        }
         if (step.when === otherwise) return asAlternative(alternativeSteps(step.repair) ?? [step]);
         return step.when === undefined ? (alternativeSteps(step.repair) ?? step) : step;
       }),

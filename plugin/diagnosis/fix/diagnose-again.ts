@@ -27,6 +27,8 @@ const transientRules = new Set<RuleName>([
   'writes-unconfirmed',
   'data-unread',
 ]);
+/** A repair restarts components and agents, which cuts off the requests that are under way. */
+const interruptedCheckRules = new Set<RuleName>(['backups-unsearched', 'check-incomplete']);
 const componentStartTimeoutMs = 45_000;
 const settleTimeoutMs = 12_000;
 /**
@@ -46,7 +48,11 @@ export async function diagnoseWhenSettled(inspector: Inspector, isAfterRemedy: b
       return Date.parse(details.answeredAt) - Date.parse(details.process.startedAt ?? '') < settleTimeoutMs;
     });
     const isQuorumLost = diagnosis.findings.some(({ rule }) => rule === 'quorum-lost');
-    const isChanging = (isStarting && !isQuorumLost) || diagnosis.findings.some(({ rule }) => transientRules.has(rule));
+    const isChanging =
+      (isStarting && !isQuorumLost) ||
+      diagnosis.findings.some(
+        ({ rule }) => transientRules.has(rule) || (isAfterRemedy && interruptedCheckRules.has(rule)),
+      );
     // A new pod or an API server takes longer to start than a member.
     const isComponentStarting =
       diagnosis.findings.some(({ rule }) => rule === 'component-starting') &&

@@ -37,7 +37,7 @@ export const noRecentSnapshotRule: Rule = (cluster) => {
       newest === undefined
         ? 'no operation has left one on a node'
         : `the newest one the agents know of is ${formatAge(ageMs)} old: ${newest.path} on ${newest.name}`,
-      'agents know their own backups and what operations left on the nodes, but not files on your machine',
+      'agents know their own backups and what operations left on the nodes, but not files on your machine, or those of a CronJob',
     ],
     commands: [visibleSnapshotAdvice(cluster)],
   };
@@ -108,6 +108,7 @@ function backupStatesOf({ nodes }: Cluster): BackupState[] {
   return nodes.flatMap(({ backups: state }) => (state === undefined ? [] : [state]));
 }
 
+const installerAdvice = 'plan for your installer to set up the new machines, and restore onto those';
 const cannotRebuildText =
   'if all control-plane machines were lost, the scheduled backups alone could not rebuild this cluster';
 
@@ -128,8 +129,9 @@ export const pkiNotSavedRule: Rule = (cluster) => {
     .filter(({ paused }) => paused !== true)
     .map((schedule) => ({ ...schedule, encrypts: isScheduleEncrypted(schedule, cluster) }));
   if (schedules.some(({ encrypts }) => encrypts === undefined)) return [];
+  const isExternal = nodes.some(({ noEtcd }) => noEtcd?.reason === 'etcd-external');
   const pkiSchedules = schedules.filter((schedule) => schedule.encrypts === true && schedule.withPki === true);
-  if (pkiSchedules.length > 0) return incompleteBundleFinding(pkiSchedules, states);
+  if (pkiSchedules.length > 0) return incompleteBundleFinding(pkiSchedules, states, isExternal);
   const suggestedSchedule = schedules.find((schedule) => schedule.encrypts) ?? schedules[0];
   if (suggestedSchedule === undefined) return [];
   const command = { args: ['schedule', 'set', suggestedSchedule.name, '--with-pki'] };
@@ -159,8 +161,13 @@ export const pkiNotSavedRule: Rule = (cluster) => {
 /**
  * Returns a finding only if every schedule's newest recovery bundle is incomplete. A schedule that hasn't run yet is
  * assumed to be fine.
+ * @param isExternal whether etcd is external. No later backup would be enough for `rebuild` then.
  */
-function incompleteBundleFinding(pkiSchedules: readonly ScheduleRecord[], states: readonly BackupState[]): Findings {
+function incompleteBundleFinding(
+  pkiSchedules: readonly ScheduleRecord[],
+  states: readonly BackupState[],
+  isExternal: boolean,
+): Findings {
   const newestBundles = pkiSchedules.map(({ name }) => ({
     name,
     lacks: listBackupRuns(states).find((run) => run.schedule === name && run.lacks !== undefined)?.lacks,
@@ -173,10 +180,12 @@ function incompleteBundleFinding(pkiSchedules: readonly ScheduleRecord[], states
     where: [],
     what: cannotRebuildText,
     evidence: mostCompleteBundle.lacks,
-    commands: [
-      { when: 'if you can add what is missing', args: ['schedule', 'run', mostCompleteBundle.name] },
-      'otherwise, plan for your installer to set up the new machines, and restore onto those',
-    ],
+    commands: isExternal
+      ? [installerAdvice]
+      : [
+          { when: 'if you can add what is missing', args: ['schedule', 'run', mostCompleteBundle.name] },
+          `otherwise, ${installerAdvice}`,
+        ],
   };
 }
 

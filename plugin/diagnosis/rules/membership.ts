@@ -98,7 +98,7 @@ export const nodeWithoutMemberRule: Rule = (cluster) => {
     return {
       severity: 'warning',
       rule: 'node-without-member',
-      what: `control-plane node ${name} has no etcd member${wasRemoved(inspectedNode, cluster) ? ': it was removed from the cluster' : ''}`,
+      what: `${details.apiServer === undefined && etcd?.host === 'systemd' ? '' : 'control-plane node '}${name} has no etcd member${wasRemoved(inspectedNode, cluster) ? ': it was removed from the cluster' : ''}`,
       where: [name],
       evidence: [
         etcd === undefined

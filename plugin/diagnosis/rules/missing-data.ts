@@ -13,6 +13,7 @@ import type { MemberDataRegression } from '../../../core/base/protocol/messages.
 import type { MemberDataCopy } from '../../../core/base/protocol/node-data.ts';
 import { quotedCommand } from '../../../core/base/text/shell.ts';
 import {
+  type Cluster,
   type ReachableNode,
   snapshotSourceNodes,
   reachableNode,
@@ -35,6 +36,7 @@ import {
 } from '../keep-copy.ts';
 import { findPreviousClusterEvidence, findDataOfNewCluster, justifyReplacingEmptyCluster } from '../older-cluster.ts';
 import { checkUnknownPeersAdvice } from '../unknown-peers.ts';
+import { findVolatileFolders } from '../volatile-data.ts';
 
 /**
  * A data folder that was moved aside gets a warning if it was written within this period. Older folders are treated as
@@ -131,10 +133,21 @@ export const dataElsewhereRule: Rule = (cluster) =>
           note: 'restart the API server, which may have cached an empty cluster',
           run: restartApiServerCommand,
         },
-        { when: `or, if the data in ${folder} is outdated`, note: 'move that folder off the node, and check again' },
+        ...outdatedFolderAdvice(folder, cluster),
       ],
     };
   });
+
+/** Offers the best backup beside a folder, which may have the very state that a restore by hand was meant to undo. */
+function outdatedFolderAdvice(folder: string, cluster: Cluster): Advice[] {
+  const when = `or, if the data in ${folder} is outdated`;
+  const [restore] = copiesFrom('older-cluster', cluster)
+    .flatMap(({ recovery }) => recovery?.repairs ?? [])
+    .filter(({ kind }) => kind === 'restore');
+  return restore === undefined || findVolatileFolders(cluster).length > 0
+    ? [{ when, note: 'move that folder off the node, and check again' }]
+    : [{ when, ...repairStep(restore) }];
+}
 
 export const clusterStartedEmptyRule: Rule = (cluster) => {
   const [newCopy, oldClusterEvidence] = [findDataOfNewCluster(cluster), copiesFrom('older-cluster', cluster)];
@@ -148,6 +161,9 @@ export const clusterStartedEmptyRule: Rule = (cluster) => {
   const nonMembers = reachableNodes(cluster).filter(
     ({ name, data }) => data !== undefined && members.every(({ node }) => node !== name),
   );
+  // Data that is restored into such a folder would be lost again.
+  const volatileFolders = findVolatileFolders(cluster);
+  const erasedFolder = volatileFolders.find(({ emptiedAt }) => emptiedAt !== undefined);
   return {
     severity: 'critical',
     rule: 'cluster-started-empty',
@@ -155,13 +171,14 @@ export const clusterStartedEmptyRule: Rule = (cluster) => {
       .filter(({ recovery }) => recovery !== undefined)
       .slice(0, 3)
       .map(({ text }) => text),
-    what: `etcd on ${nodeNames.join(', ')} was started without its data, and serves a new cluster`,
+    what: `etcd on ${nodeNames.join(', ')} was started without its data, and serves a new cluster${erasedFolder === undefined ? '' : `: ${erasedFolder.text}`}`,
     where: nodeNames,
     evidence: [...oldClusterEvidence.map(({ text }) => text), ...justifyReplacingEmptyCluster(newCopy).seen],
     commands: !isMounted
       ? ['mount the disks first, as shown above']
       : [
           ...checkUnknownPeersAdvice(cluster),
+          ...volatileFolders.map(({ moveStep }) => moveStep),
           ...recoveries
             .toSorted((a, b) => Number(b.isRestored ?? false) - Number(a.isRestored ?? false))
             .filter(
@@ -178,7 +195,7 @@ export const clusterStartedEmptyRule: Rule = (cluster) => {
           ...(bestRecovery === undefined
             ? [
                 {
-                  note: 'restore your newest snapshot',
+                  note: `restore your newest snapshot, from a file or a store's URL${cluster.identity.uid === undefined ? '; its plan asks for --different-cluster, because the empty cluster has a new identity' : ''}`,
                   ...repairStep({
                     kind: 'restore',
                     snapshot: 'SNAPSHOT',
@@ -194,7 +211,7 @@ export const clusterStartedEmptyRule: Rule = (cluster) => {
             note: `move the old data off the nodes${nonMembers.length === 0 ? '' : ', join the other nodes again'}, reinstall the agents and take a new backup`,
           },
         ],
-    remedies: remedyFrom('older-cluster', dataLossDescription, cluster),
+    remedies: volatileFolders.length > 0 ? [] : remedyFrom('older-cluster', dataLossDescription, cluster),
   };
 };
 

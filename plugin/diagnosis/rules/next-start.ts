@@ -5,14 +5,16 @@ import { describeRevision } from '../../../core/cluster/view/compare-data.ts';
 import { formatNodeFileUrl } from '../../../core/base/protocol/found-backups.ts';
 import { describeDetachedData, type NodeData } from '../../../core/base/protocol/node-data.ts';
 import { quotedCommand } from '../../../core/base/text/shell.ts';
-import { reachableNodes, type Cluster, type ReachableNode } from '../../cluster/cluster.ts';
+import { reachableNodes, snapshotSourceNodes, type Cluster, type ReachableNode } from '../../cluster/cluster.ts';
 import { componentDisplayName } from '../../cluster/control-plane.ts';
 import { justifiedBy } from '../../repairs/justification.ts';
 import { repairStep } from '../../repairs/repair.ts';
 import { formatFileTimestamp } from '../../report/units.ts';
 import { replacePathCommand } from '../edit-commands.ts';
 import type { Finding, Findings, Rule } from '../finding.ts';
+import { safetySnapshotAdvice } from '../first-steps.ts';
 import { isUnusedRestore, saveAndRestore } from '../keep-copy.ts';
+import { findVolatileFolders } from '../volatile-data.ts';
 
 type DetachedData = NonNullable<NodeData['detached']>;
 
@@ -125,6 +127,25 @@ function replaceAdvice(situation: DetachedDataContext): Advice[] {
   const condition = restoreSteps.length === 0 ? {} : { when: 'if you want the old data, which etcd still serves' };
   return [...repairs.map((repair) => ({ ...condition, ...repairStep(repair) })), ...restoreSteps];
 }
+
+export const dataVolatileRule: Rule = (cluster) => {
+  const folders = findVolatileFolders(cluster);
+  if (folders.length === 0) return [];
+  const nodeNames = folders.map(({ node }) => node);
+  return {
+    severity: 'critical',
+    rule: 'data-volatile',
+    what: `a reboot of ${nodeNames.join(', ')} erases etcd's data there: ${[...new Set(folders.map(({ text }) => text))].join(', ')}`,
+    where: nodeNames,
+    evidence: [],
+    commands: [
+      ...safetySnapshotAdvice(snapshotSourceNodes(cluster).slice(0, 1)),
+      ...folders.map(({ moveStep }, index) =>
+        index === 0 ? moveStep : { ...moveStep, when: 'once that member is healthy again' },
+      ),
+    ],
+  };
+};
 
 /**
  * Reports a running kubelet or etcd that isn't enabled at boot. Ignores the container runtime, which other units

@@ -1,6 +1,8 @@
 /** The rule for a lost quorum, which decides whether to recover, restore or do neither. */
 import { withCondition, type AdviceStep, type Advice } from '../../../core/base/errors/advice.ts';
+import type { Component } from '../../../core/base/protocol/control-plane.ts';
 import { reachableNodes, snapshotSourceNodes, type Cluster } from '../../cluster/cluster.ts';
+import { isStarting } from '../../cluster/control-plane.ts';
 import { chooseSurvivor, intactDatabaseAdvice } from '../../cluster/survivors/choose-survivor.ts';
 import { repairStep, type JustifiedRepair } from '../../repairs/repair.ts';
 import type { Finding, Rule } from '../finding.ts';
@@ -148,7 +150,13 @@ function explainSalvageOrRestore({ hasReadableFiles }: Outage, cluster: Cluster)
     : 'why restore: no node that answers has usable data';
 }
 
-function describeQuorumLoss({ main, aliveVoters, voters, quorumSize }: Cluster): string {
+function describeQuorumLoss(cluster: Cluster): string {
+  const { main, aliveVoters, voters, quorumSize } = cluster;
+  const isStartingEtcd = (component: Component) => component.role === 'etcd' && isStarting(component);
+  const isOnlyStarting = cluster.nodes.every(
+    (node) => node.state?.remains === undefined && node.controlPlane?.components.some(isStartingEtcd) === true,
+  );
+  if (isOnlyStarting) return 'etcd does not answer yet';
   return main === undefined
     ? 'quorum is lost: no member answers, and the member list cannot be read'
     : `quorum is lost: ${aliveVoters} of ${voters} voting members answer, ${quorumSize} needed`;

@@ -1,7 +1,7 @@
 /** Rules for what recovery depends on: agents, enrolment, fences and operations. */
 import { activeFences } from '../../../core/cluster/access/register.ts';
 import { activeNodeRecords } from '../../../core/cluster/access/register.ts';
-import { splitLines } from '../../../core/base/errors/advice.ts';
+import { type Advice, splitLines } from '../../../core/base/errors/advice.ts';
 import { Failure, formatFailureSummary, isOneOf } from '../../../core/base/errors/failure.ts';
 import { isMisconfigured } from '../../../core/base/protocol/control-plane.ts';
 import { recordedAdvice } from '../../../core/base/protocol/failure-record.ts';
@@ -13,6 +13,7 @@ import { reachableNode, reachableNodes, type Cluster } from '../../cluster/clust
 import { installerWarning } from '../../cluster/left-out.ts';
 import { hasReadyApiServer } from '../../cluster/control-plane.ts';
 import { isAgentMissing } from '../../connect/agent/link-failure.ts';
+import { guessSshDestinations } from '../../connect/ssh/guess-destinations.ts';
 import { detectEtcdInstaller } from '../../distributions/servers.ts';
 import { describeFences } from '../../operation/fences.ts';
 import { justifiedBy } from '../../repairs/justification.ts';
@@ -68,7 +69,7 @@ function unavailableAgentFinding(name: string, failure: Failure, cluster: Cluste
     return buildFinding(`there is no agent on ${name}`, [failure.advice ?? { args: ['install'] }]);
   }
   // The node may have been left out of a recovery. We can't tell whether anything runs there.
-  if (!cluster.members.some(({ node }) => node === name)) return noMemberFinding(name, failure);
+  if (!cluster.members.some(({ node }) => node === name)) return noMemberFinding(name, failure, cluster);
   return buildFinding(`the agent on ${name} does not answer, but its etcd does`, [
     { on: name, run: 'systemctl status kubectl-etcd-agent' },
   ]);
@@ -78,7 +79,8 @@ function unavailableAgentFinding(name: string, failure: Failure, cluster: Cluste
  * The finding for a node that an operation excluded, but whose fence isn't enforced. We can't give the usual advice to
  * switch an unresponsive node on, because that could start a second cluster.
  */
-function unenforcedFenceFinding(name: string, { nodes, members }: Cluster): Finding | undefined {
+function unenforcedFenceFinding(name: string, cluster: Cluster): Finding | undefined {
+  const { nodes, members } = cluster;
   if (members.some(({ node }) => node === name)) return undefined;
   const states = nodes.flatMap(({ access }) => access ?? []);
   const { fence, unenforced } =
@@ -90,14 +92,11 @@ function unenforcedFenceFinding(name: string, { nodes, members }: Cluster): Find
     what: unenforced.what,
     where: [name],
     evidence: [`operation ${fence.operation} left ${name} out`],
-    commands: [
-      unenforced.next,
-      { when: 'if it is gone for good', run: quotedCommand`kubectl delete node ${name} --ignore-not-found` },
-    ],
+    commands: [unenforced.next, ...retirementSteps(name, cluster).slice(0, 1)],
   };
 }
 
-function noMemberFinding(name: string, { message }: Failure): Finding {
+function noMemberFinding(name: string, { message }: Failure, cluster: Cluster): Finding {
   return {
     severity: 'warning',
     rule: 'agent-silent',
@@ -106,10 +105,26 @@ function noMemberFinding(name: string, { message }: Failure): Finding {
     evidence: [message],
     commands: [
       { note: `switch ${name} on or reconnect it, then`, args: ['doctor'] },
-      { when: 'if it is gone for good', run: quotedCommand`kubectl delete node ${name} --ignore-not-found` },
-      { when: 'once the node is deleted, to update the other agents', args: ['install'] },
+      { when: 'if it was reinstalled', args: ['doctor', '--fix', '--ssh', guessSshDestinations(cluster.nodes)] },
+      ...retirementSteps(name, cluster),
     ],
   };
+}
+
+/** A machine of an external etcd has never been a Node, so only the agents have to forget it. */
+function retirementSteps(name: string, cluster: Cluster): Advice[] {
+  const hadMember = cluster.nodes.some(
+    ({ access }) =>
+      access?.register.formerMembers?.some(({ node }) => node === name) === true ||
+      activeFences(access?.register ?? {}).some(({ node }) => node === name),
+  );
+  const isExternal = reachableNodes(cluster).some(({ details }) => details.noEtcd?.reason === 'etcd-external');
+  const when = 'if it is gone for good';
+  if (isExternal && hadMember) return [{ when, note: 'update the other agents', args: ['install'] }];
+  return [
+    { when, run: quotedCommand`kubectl delete node ${name} --ignore-not-found` },
+    { when: 'once the node is deleted, to update the other agents', args: ['install'] },
+  ];
 }
 
 /** Checks the direct route to the agents, which is needed when the API server is down. Same checks as `status`. */

@@ -116,7 +116,7 @@ test.each<[string, Cluster, string[]]>([
     onFirst(noCa, lacking(ca, '/etcd.yaml')),
     ['shared-keys-lost', 'component-down member-down'],
   ],
-  ['a stopped runtime and damaged data', onFirst(withDamagedLog(), noRuntime), ['member-down', 'component-down']],
+  ['a stopped runtime and damaged data', onFirst(withDamagedLog(), noRuntime), ['component-down', 'member-down']],
   [
     'a cause on only one of the lost nodes',
     inspected([exits('x', readOnly), exits('x'), exits('x')]),

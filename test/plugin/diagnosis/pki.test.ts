@@ -106,6 +106,12 @@ test('lists what the newest bundle lacks', () => {
   };
   expect(found(at(-2, []), at(-1, ['ca.key is missing']))).toEqual([['pki-not-saved', ['ca.key is missing']]]);
   expect(found(at(-1, []), at(-2, ['ca.key is missing']))).toEqual([]);
+
+  // With an external etcd, another backup would lack the same.
+  const one = node([schedule('main', withPki)]);
+  const ofNodes = [{ ...one, backups: one.backups && { ...one.backups, runs: [at(-1, ['etcd is external'])] } }];
+  const { findings } = diagnose(inspected([{ noEtcd: { reason: 'etcd-external', what: '' } }], { ofNodes })).diagnosis;
+  expect(findings.find(({ rule }) => rule === 'pki-not-saved')?.commands).toEqual([expect.stringMatching(/^plan for/)]);
 });
 
 test.each<[what: string, change: Change]>([

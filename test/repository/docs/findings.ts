@@ -108,6 +108,7 @@ export const findingsByTopic: Record<string, Record<string, string>> = {
   'Missing data': {
     'data-detached':
       "etcd's files were moved, deleted or replaced while it kept running, so a restart would lose data.",
+    'data-volatile': "etcd's data is on a tmpfs or in /tmp, so a reboot erases it.",
     'restore-unfinished':
       "A snapshot was restored by hand, but only on some nodes, or to a folder that etcd doesn't use.",
     'data-elsewhere': 'etcd is configured to use a folder other than the one that holds its data.',
@@ -145,6 +146,7 @@ export const findingsByTopic: Record<string, Record<string, string>> = {
   },
   Certificates: {
     ...certificateFindings,
+    'configuration-lost': 'A kubeadm node has lost all of /etc/kubernetes, including its certificates and keys.',
     'shared-keys-lost': "A node has lost keys that all control-plane nodes share, such as a CA's key.",
     'authorities-differ': 'A node trusts a different etcd CA than the other nodes.',
     'api-server-distrusts': "An API server doesn't trust etcd's CA.",

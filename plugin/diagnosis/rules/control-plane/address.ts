@@ -1,14 +1,15 @@
 /** Rules for when `kubectl` can't reach API servers that work: the load balancer, and the user's kubeconfig. */
+import { isIP } from 'node:net';
 import { activeFences, type FenceRecord } from '../../../../core/cluster/access/register.ts';
 import { formatFailureSummary } from '../../../../core/base/errors/failure.ts';
 import { isUnresolved } from '../../../../core/base/protocol/node-data.ts';
 import { quotedCommand } from '../../../../core/base/text/shell.ts';
-import { hostAndPort, hostOf } from '../../../../core/base/network/url.ts';
+import { hostAndPort, hostOf, isLoopback } from '../../../../core/base/network/url.ts';
 import { type Cluster, reachableNodes, type InspectedNode } from '../../../cluster/cluster.ts';
 import { hasReadyApiServer } from '../../../cluster/control-plane.ts';
 import { repairStep } from '../../../repairs/repair.ts';
 import { resolveNameAdvice } from '../../clues.ts';
-import type { Rule } from '../../finding.ts';
+import { provenBy, type Rule } from '../../finding.ts';
 import { findBrokenComponents } from './broken-components.ts';
 
 export const apiEndpointDownRule: Rule = (cluster) => {
@@ -37,6 +38,7 @@ export const apiEndpointDownRule: Rule = (cluster) => {
   // The address may be the name of one node, with no load balancer in front of it.
   const absentNode =
     leftOut?.node ?? cluster.nodes.find((other) => other.name === hostOf(url) && !hasReadyApiServer(other))?.name;
+  const causes = explainSilentAddress(url, cluster);
   const redirection = `${hostAndPort(url)} leads to ${servers}`;
   const balancers = (controlPlane?.components ?? []).filter(({ role }) => role === 'load-balancer');
   return {
@@ -44,11 +46,8 @@ export const apiEndpointDownRule: Rule = (cluster) => {
     rule: 'endpoint-down',
     what: `the API servers work, but the cluster's address ${url} does not answer`,
     where: [],
-    evidence: [
-      why,
-      "it is the server in the nodes' admin.conf; kubelets that use it are cut off too",
-      ...(leftOut === undefined ? [] : [`it names ${leftOut.node}, which operation ${leftOut.operation} left out`]),
-    ],
+    ...provenBy(causes),
+    evidence: [why, "it is the server in the nodes' admin.conf; kubelets that use it are cut off too", ...causes],
     commands: [
       ...(isUnresolved({ why }) ? [resolveNameAdvice(hostOf(url), node)] : []),
       ...(absentNode === undefined ? balancers : []).map(({ name }) => ({
@@ -61,6 +60,26 @@ export const apiEndpointDownRule: Rule = (cluster) => {
     ],
   };
 };
+
+/** Why no API server answers at this URL, if the nodes show it. */
+function explainSilentAddress(url: string, cluster: Cluster): string[] {
+  if (!URL.canParse(url) || isLoopback(url)) return [];
+  const host = hostOf(url);
+  const leftOut = findLeftOutNodeAt(host, cluster);
+  if (leftOut !== undefined) return [`it names ${leftOut.node}, which operation ${leftOut.operation} left out`];
+  const owner = cluster.nodes.find(({ name, addresses }) => [name, ...addresses].includes(host));
+  if (owner !== undefined && owner.details === undefined) return [`it names ${owner.name}, which does not answer`];
+  // Without a load balancer, the nodes' own kubeconfigs name one of the API servers.
+  const nodes = reachableNodes(cluster);
+  const servers = nodes.flatMap(({ details }) => details.apiServer?.url ?? []);
+  const endpoint = nodes
+    .map(({ controlPlane }) => controlPlane?.endpoint?.url ?? '')
+    .find((it) => servers.includes(it));
+  const hasMoved = endpoint !== undefined && isIP(host) !== 0 && !servers.some((server) => hostOf(server) === host);
+  return hasMoved && nodes.length === cluster.nodes.length
+    ? [`no API server has the address ${host}; the nodes use ${endpoint}`]
+    : [];
+}
 
 /** Finds the node with this name or address that an operation has left out, unless the node has rejoined since. */
 function findLeftOutNodeAt(host: string, cluster: Cluster): Pick<FenceRecord, 'node' | 'operation'> | undefined {
@@ -86,7 +105,8 @@ function hasWorkingAdminConf({ controlPlane, kubernetes }: InspectedNode): boole
   );
 }
 
-export const kubeconfigMisdirectedRule: Rule = ({ ownKubeconfig: kubeconfig, nodes, expiredLogin }) => {
+export const kubeconfigMisdirectedRule: Rule = (inspection) => {
+  const { ownKubeconfig: kubeconfig, nodes, expiredLogin } = inspection;
   if (kubeconfig === undefined || kubeconfig.trouble === 'none') return [];
   if (kubeconfig.trouble === 'missing') {
     return {
@@ -121,6 +141,7 @@ export const kubeconfigMisdirectedRule: Rule = ({ ownKubeconfig: kubeconfig, nod
         };
   }
   const { server, why, workingServer, cluster, file } = kubeconfig;
+  const causes = explainSilentAddress(server, inspection);
   const isDownForNodesToo = nodes.some(
     ({ controlPlane }) => controlPlane?.endpoint?.url === server && controlPlane.endpoint.why !== undefined,
   );
@@ -129,7 +150,8 @@ export const kubeconfigMisdirectedRule: Rule = ({ ownKubeconfig: kubeconfig, nod
     rule: 'kubeconfig-server-down',
     what: `kubectl cannot reach ${server}, the server in your kubeconfig, although an API server works`,
     where: [],
-    evidence: [why],
+    ...provenBy(causes),
+    evidence: [why, ...causes],
     commands: [
       workingServer === undefined
         ? 'no API server answers from this machine: check the firewall, VPN or proxy in between'

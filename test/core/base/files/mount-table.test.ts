@@ -1,5 +1,10 @@
 import { expect, test } from '@jest/globals';
-import { findUnmountedFstabEntry, parseMounts, translatePath } from '../../../../core/base/files/mount-table.ts';
+import {
+  findUnmountedFstabEntry,
+  memoryMountOf,
+  parseMounts,
+  translatePath,
+} from '../../../../core/base/files/mount-table.ts';
 
 test.each([
   ['/dev/sdb /var/lib/etcd ext4 nofail 0 2', [], '/var/lib/etcd'],
@@ -22,4 +27,17 @@ test.each([
   const container = parseMounts(`1 0 0:50 / / rw\n2 1 ${volume} /var/lib/etcd rw\n`);
   const host = parseMounts('1 0 8:1 / / rw\n2 1 8:16 / /data rw\n3 1 8:16 /my\\040etcd /srv/etcd rw\n');
   expect(translatePath('/var/lib/etcd/member', container, host)).toEqual(expected);
+});
+
+test.each([
+  ['/tmp/etcd', '/tmp'],
+  ['/tmp/disk/etcd', undefined],
+  ['/var/lib/etcd', undefined],
+])('finds the file system in memory that holds %s', (path, point) => {
+  const mountinfo = [
+    '20 1 8:1 / / rw - ext4 /dev/sda1 rw',
+    '21 20 0:30 / /tmp rw shared:5 - tmpfs tmpfs rw',
+    '22 21 8:2 / /tmp/disk rw - xfs /dev/sda2 rw',
+  ].join('\n');
+  expect(memoryMountOf(path, mountinfo)).toBe(point);
 });

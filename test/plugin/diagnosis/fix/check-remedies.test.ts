@@ -65,3 +65,15 @@ test("doctor doesn't call a recovery lossless if the user may not plan it", asyn
     remedies: [{ loses: expect.stringContaining('sets aside') }],
   });
 });
+
+test('a step that cannot be planned comes after the cure for a refused repair of its kind', async () => {
+  const restore = { kind: 'restore', because } as const;
+  const remedies = [{ ...restore, snapshot: 'latest' }];
+  const finding = withAdvice(
+    { severity: 'critical', rule: 'quorum-lost', what: '', where: [], evidence: [], commands: [], remedies },
+    [repairStep({ ...restore, snapshot: 'SNAPSHOT' })],
+  );
+  const failure = refusalFailure({ reason: 'etcd-not-found', what: 'etcd is not installed', next: 'install etcd' });
+  const [checked] = await checkRemedies([finding], inspected(), fixing({ ask: () => Promise.resolve({ failure }) }));
+  expect(checked?.commands).toEqual(['install etcd', 'once that is done: kubectl etcd restore SNAPSHOT']);
+});
