@@ -63,7 +63,7 @@ async function draftSetupAndJoin(joinKind: JoinKind, request: ReplaceRequest, so
   const join = (currentSources: RepairSources) => draftJoin(joinKind, request, currentSources);
   return await (ssh === undefined || ssh.includes(',')
     ? join(sources)
-    : draftMachineSetup({ node, target, ssh, join }, sources));
+    : draftMachineSetup({ command: joinKind === 'add' ? 'add' : 'replace', node, target, ssh, join }, sources));
 }
 
 async function draftJoin(joinKind: JoinKind, request: ReplaceRequest, sources: RepairSources): Promise<Draft> {
@@ -85,6 +85,17 @@ async function draftJoin(joinKind: JoinKind, request: ReplaceRequest, sources: R
     if (await needsKubeadmJoin(kubeadmJoin)) return await draftKubeadmJoin(kubeadmJoin);
     const failure = inspection.unreachableNodes.get(node);
     if (failure !== undefined) throw notReachedRefusal(node, failure, await reinstalledNodeAdvice(kubeadmJoin));
+  }
+  // Under systemd, a bare machine in a list of logins needs the same setup as one that is named alone.
+  const { sshDestination: ssh } = getNodeByName(connection, node);
+  const isBare = nodeStates.some((state) => state.node === node && state.bare !== undefined);
+  if (
+    isBare &&
+    ssh !== undefined &&
+    request.ssh?.includes(',') === true &&
+    nodeStates.some(({ etcd }) => etcd?.host === 'systemd')
+  ) {
+    return await draftSetupAndJoin(joinKind, { ...request, ssh }, sources);
   }
   const leavingMember = node === oldNode ? undefined : findLeavingMember(oldNode, inspection, deadNodes);
   const joinSpec: JoinSpec = { kind: joinKind === 'add' ? 'member-add' : joinKind, leavingMember };

@@ -7,7 +7,8 @@ import { activeNodeRecords } from '../../../core/cluster/access/register.ts';
 import { formerMemberOn } from '../../../core/cluster/view/bare-machines.ts';
 import { accessApi } from '../../../core/api/routes/access.ts';
 import { memberApi } from '../../../core/api/routes/members.ts';
-import { advise, Failure, catchFailure } from '../../../core/base/errors/failure.ts';
+import { inLines } from '../../../core/base/errors/advice.ts';
+import { advise, Failure, catchFailure, isOneOf } from '../../../core/base/errors/failure.ts';
 import { readTar } from '../../../core/base/files/archive/read-tar.ts';
 import { once } from '../../../core/base/async/once.ts';
 import { keepPolling, pollUntil } from '../../../core/base/time/poll.ts';
@@ -21,7 +22,9 @@ import {
   type ClusterNodeInfo,
 } from '../../connect/agent/connection.ts';
 import { connectToCluster } from '../../connect/connect.ts';
+import { loadKubeConfig } from '../../connect/kubeconfig/connection.ts';
 import { agentBinaryPath, identifyAgent } from '../../connect/ssh/agent-over-ssh.ts';
+import { loginOf } from '../../connect/ssh/guess-destinations.ts';
 import { SshLoginPool, type SshLogin } from '../../connect/ssh/logins.ts';
 import { withResumeHintOnInterrupt } from '../../connect/ssh/resumable.ts';
 import { runRemoteScript } from '../../connect/ssh/send-script.ts';
@@ -38,6 +41,7 @@ import { withOwnersByName } from './service-files.ts';
 import script from './set-up-service.sh';
 
 interface MachineSetup {
+  readonly command: 'add' | 'replace';
   /** `node` loses its member, and `target` gets the new one. */
   readonly node: string;
   readonly target: string;
@@ -50,12 +54,10 @@ interface MachineSetup {
  * Checks the machine, and drafts its setup. The setup doesn't start etcd or remove the old member; the join plan that
  * follows does both.
  */
-export async function draftMachineSetup(
-  { node, target, ssh, join }: MachineSetup,
-  sources: RepairSources,
-): Promise<PreparationDraft> {
+export async function draftMachineSetup(setup: MachineSetup, sources: RepairSources): Promise<PreparationDraft> {
+  const { node, target, ssh, join } = setup;
   const { prompts, resources, signal } = sources;
-  const connection = await sources.open();
+  const connection = await sources.open().catch((error: unknown) => adviseOtherLogins(error, setup, sources));
   const inspection = await inspectMembers(connection, { ...sources, keepsAllData: true });
   const [openOperationRefusal] = inspection.nodeStates.flatMap(openOperationRefusals);
   if (openOperationRefusal !== undefined) throw openOperationRefusal;
@@ -140,6 +142,25 @@ export async function draftMachineSetup(
     return await join({ ...currentSources, open });
   };
   return { is: 'preparation', lines: `${summary}\n`, document: { node, machine: ssh, would: summary }, prepare };
+}
+
+/** In a cluster without agents, the same command works if `--ssh` names the other nodes too. */
+async function adviseOtherLogins(
+  error: unknown,
+  { command, node, target, ssh }: MachineSetup,
+  { access = {}, environment, signal }: RepairSources,
+): Promise<never> {
+  if (!(error instanceof Failure) || !isOneOf(error.reason, 'no-way-past-api-server', 'no-kubeconfig')) throw error;
+  const { connectThroughApiNoFallback } = await import('../../connect/from-kubeconfig.ts');
+  const listNodes = async () =>
+    (await connectThroughApiNoFallback(loadKubeConfig(access, { environment }), signal)).nodes;
+  const otherNodes = (await listNodes().catch(() => [])).filter(({ name }) => name !== node && name !== target);
+  const logins = otherNodes.flatMap((other) => destinationsOf(other, ssh).slice(0, 1));
+  const list = [...(logins.length > 0 ? logins : [`${loginOf(ssh)}NODE`]), ssh].join();
+  const args = ['member', command, node, ...(target === node ? [] : ['--with', target]), '--ssh', list];
+  const { reason, what, why, exit, advice } = error;
+  const next = inLines([{ note: 'name the logins of all other nodes too', args }, advice]);
+  throw new Failure({ reason, what, why, exit, next, cause: error });
 }
 
 /**
@@ -230,6 +251,6 @@ async function connectOverSsh(
 }
 
 function destinationsOf({ name, addresses }: ClusterNodeInfo, exampleDestination: string): string[] {
-  const userPrefix = exampleDestination.slice(0, exampleDestination.lastIndexOf('@') + 1);
+  const userPrefix = loginOf(exampleDestination);
   return [...addresses.slice(0, 1), name].map((host) => userPrefix + (host.includes(':') ? `[${host}]` : host));
 }

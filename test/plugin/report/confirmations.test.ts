@@ -107,7 +107,7 @@ test.each<[what: string, run: (input: Input) => Promise<unknown>]>([
     "doctor's setup of a machine",
     repair(
       defineRepair((_, sources) =>
-        draftMachineSetup({ node: 'n3', target: 'n3', ssh: 'root@new', join: change }, sources),
+        draftMachineSetup({ command: 'replace', node: 'n3', target: 'n3', ssh: 'root@new', join: change }, sources),
       ),
     ),
   ],
