@@ -2,6 +2,8 @@
  * Reads the member list from the healthy members, and maps each member to its node. Pure, except for the requests to
  * the agents.
  */
+import { activeFences } from '../../../core/cluster/access/register.ts';
+import type { NodeState } from '../../../core/cluster/operation/messages.ts';
 import type { Message } from '../../../core/base/errors/advice.ts';
 import { omitUndefined } from '../../../core/base/encoding/defined.ts';
 import { agentApi } from '../../../core/api/routes/agent.ts';
@@ -267,4 +269,17 @@ export function quorumLossRefusal(
     ].join('\n'),
     next: advise`${nothingTouched}; if the unhealthy members are only busy, run this again; otherwise ${remedy} ${unhealthyVoters.map(nameOf).join(', ')} first`,
   });
+}
+
+/**
+ * The other nodes that take part in a join. A fenced node would refuse the plan, and so may one that has no member and
+ * learns of its fence only when the plan installs its agent.
+ */
+export function otherNodesOfJoin(node: string, cluster: Cluster, members: readonly MemberOnNode[]): NodeState[] {
+  const fences = cluster.nodes.flatMap(({ access }) => activeFences(access?.register ?? {}));
+  const isLeftOut = (name: string) =>
+    fences.some((fence) => fence.node === name) && filterMembersByNode(members, name).length === 0;
+  return cluster.nodeStates.filter(
+    (state) => state.node !== node && state.fencedBy === undefined && !isLeftOut(state.node),
+  );
 }

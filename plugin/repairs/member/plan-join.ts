@@ -13,7 +13,7 @@ import {
 } from '../../operation/assumptions.ts';
 import { operationDirectories, planHeader, type PlanOrigin } from '../../operation/plan-parts.ts';
 import type { RejoinCheckResult } from './check-rejoin.ts';
-import { filterMembersByNode, type MemberOnNode } from './membership.ts';
+import { filterMembersByNode, otherNodesOfJoin, type MemberOnNode } from './membership.ts';
 import { preparationPhases, buildRejoinPhases } from './plan-rejoin.ts';
 import { keyHandOverPhases, leavingNodeFollowUp, retiredMachineAdvice } from './leaving-node.ts';
 import { watchPhases } from './plan-remove.ts';
@@ -84,10 +84,10 @@ export function planJoin(
   }
   return {
     ...planHeader(kind, titleOf({ kind, leavingMember }, joiningNode), { id, now, by, cluster }),
-    nodes: inspection.nodeStates
-      .filter(({ node, fencedBy }) => node === joiningNode || fencedBy === undefined)
-      .map(({ node }) => node)
-      .sort(),
+    nodes: [
+      joiningNode,
+      ...otherNodesOfJoin(joiningNode, inspection, checkResult.membership.members).map(({ node }) => node),
+    ].sort(),
     phases: withAssumptions(phases, checkResult, inspection.nodeStates),
     aftermath: [
       ...divergenceWarnings.map((what) => ({ what, next: compareOldDataAdvice(id, checkResult.planInput.node) })),
