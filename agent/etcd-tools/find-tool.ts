@@ -8,6 +8,7 @@ import {
   type EtcdVersion,
 } from '../../core/base/versions/etcd-versions.ts';
 import { advise, Failure } from '../../core/base/errors/failure.ts';
+import { hostSearchPath } from '../../core/base/files/host-path.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';
 import { readToolVersion } from './tool-version.ts';
 import { librariesFolder, toolsFolder } from './cache-tools.ts';
@@ -45,8 +46,7 @@ export interface FindToolOptions {
   readonly needsBump?: boolean | undefined;
 }
 
-/** The directories in root's PATH on most hosts, plus /opt/bin for hosts with a read-only /usr. */
-const hostFolders = ['/usr/local/sbin', '/usr/local/bin', '/usr/sbin', '/usr/bin', '/sbin', '/bin', '/opt/bin'];
+const hostFolders = hostSearchPath.split(':');
 const agentImageFolders = ['/usr/local/bin', '/usr/bin'];
 const restorePrograms: readonly ToolProgram[] = ['etcdutl', 'etcdctl'];
 

@@ -9,6 +9,7 @@ import type { Message } from '../../core/base/errors/advice.ts';
 import { advise, nothingTouched, refusalFailure } from '../../core/base/errors/failure.ts';
 import { parseBoundedYaml } from '../../core/base/files/bounded-yaml.ts';
 import { getStringAtPath } from '../../core/data/kubernetes/fields.ts';
+import { nodeRecord } from '../../core/data/kubernetes/node.ts';
 import { hostOf, isLoopback } from '../../core/base/network/url.ts';
 import {
   adminConf,
@@ -16,13 +17,16 @@ import {
   type JoinFilesReply,
   type JoinTemplate,
 } from '../../core/cluster/operation/kubeadm-join.ts';
+import { parseKubeletFlags } from '../../core/cluster/operation/node-registration.ts';
 import { decode } from '../../core/base/protocol/decode.ts';
 import { findApiServer } from '../api-server/api-server.ts';
-import { createKubernetesClient } from '../api-server/kubernetes-client.ts';
-import { containersOf } from '../config-files/static-manifest.ts';
+import { createKubernetesClient, type KubernetesClient } from '../api-server/kubernetes-client.ts';
+import { containersOf, findContainerByProgram } from '../config-files/static-manifest.ts';
 import { fileTypeOf, listContainerConfigFiles } from '../control-plane/configuration-files.ts';
 import type { HostNode } from '../host/fs/root.ts';
+import { readKubeletFlagFiles } from '../runtime/kubelet.ts';
 import { readManifests, type StaticPodManifests } from '../runtime/manifest-directory.ts';
+import { readConfiguredSocket } from '../runtime/socket.ts';
 import type { DetectedEtcdConfig } from '../setups/driver.ts';
 
 interface Survivor extends HostNode {
@@ -33,10 +37,12 @@ const clusterConfiguration = v.object({
   controlPlaneEndpoint: v.nullish(v.string(), ''),
   certificatesDir: v.nullish(v.string(), '/etc/kubernetes/pki'),
   kubernetesVersion: v.string(),
+  featureGates: v.nullish(v.record(v.string(), v.boolean()), {}),
   etcd: v.object({
     local: v.optional(
       v.object({
         dataDir: v.string(),
+        imageTag: v.nullish(v.string(), ''),
         extraArgs: v.nullish(v.union([v.array(v.object({ name: v.string() })), v.record(v.string(), v.unknown())]), []),
       }),
     ),
@@ -45,7 +51,15 @@ const clusterConfiguration = v.object({
 
 /** The flags that kubeadm sets itself, and those that must not reach another member. */
 const ownEtcdFlagPattern =
-  /-urls$|^initial-cluster|^(?:peer-)?(?:cert-file|key-file|trusted-ca-file|client-cert-auth)$|^(?:experimental-)?(?:initial-corrupt-check|watch-progress-notify-interval)$|^(?:name|data-dir|snapshot-count|feature-gates|force-new-cluster)$/;
+  /-urls$|^initial-cluster|^(?:peer-)?(?:cert-file|key-file|trusted-ca-file|client-cert-auth)$|^(?:experimental-)?(?:initial-corrupt-check|watch-progress-notify-interval)$|^(?:name|data-dir|force-new-cluster)$/;
+/** The flags that kubeadm sets too, but that count as the user's own if they have another value. */
+const kubeadmEtcdDefaults: Readonly<Record<string, RegExp>> = {
+  'snapshot-count': /^10000$/,
+  'feature-gates': /^InitialCorruptCheck=true$/,
+  // Metrics that aren't served where kubeadm's probes look for them would keep the new member from starting.
+  'listen-metrics-urls':
+    /^[^,]*\/(?:127\.0\.0\.1|\[::1\]):2381$|^(?!.*http:\/\/(?:127\.0\.0\.1|0\.0\.0\.0|\[::1?\]):2381)/,
+};
 
 /** @throws {Failure} `host-not-supported` if kubeadm can't join a node through this one; `authority-unusable`. */
 export async function buildJoinTemplate(survivor: Survivor, signal: AbortSignal): Promise<JoinTemplate> {
@@ -86,9 +100,10 @@ export async function buildJoinTemplate(survivor: Survivor, signal: AbortSignal)
     );
   }
 
-  const { dataDir, extraArgs } = configuration.etcd.local;
+  const minor = Number(/1\.(\d+)/.exec(kubernetesVersion)?.[1]);
+  const { dataDir, extraArgs, imageTag } = configuration.etcd.local;
   const configuredFlags = Array.isArray(extraArgs) ? extraArgs.map(({ name }) => name) : Object.keys(extraArgs);
-  const addedFlags = [...activeOptions].filter(([name]) => !ownEtcdFlagPattern.test(name));
+  const addedFlags = etcdFlagsOfUser([...activeOptions]);
   const { files: etcdFiles, unmounted } = pathsInEtcdFlags(addedFlags, { pki, dataDir });
   if (unmounted.length > 0) {
     throw refuse(
@@ -97,11 +112,14 @@ export async function buildJoinTemplate(survivor: Survivor, signal: AbortSignal)
     );
   }
   const manifestTexts = await Promise.all(controlPlaneManifests.map((file) => root.readYaml(file)));
-  const kubeletFlags = (await root.readTextIfExists('/var/lib/kubelet/kubeadm-flags.env')) ?? '';
+  const etcdPod = manifests.pods.find(({ file }) => file === etcd.source)?.pod;
+  const etcdImage = etcdPod && findContainerByProgram(etcdPod, 'etcd', node)?.image;
+  // From 1.34 on, kubeadm writes flags that etcd 3.5 rejects, unless its configuration names that version.
+  const rejectsFlags = minor >= 34 && imageTag === '' && /:v?3\.[45]\./.test(etcdImage ?? '');
   return {
     server,
     endpoint: `https://${/:\d+$/.test(endpoint) ? endpoint : `${endpoint}:${new URL(server).port || 443}`}`,
-    minor: Number(/1\.(\d+)/.exec(kubernetesVersion)?.[1]),
+    minor,
     pki,
     dataDir,
     files: [
@@ -117,11 +135,32 @@ export async function buildJoinTemplate(survivor: Survivor, signal: AbortSignal)
     etcdFlags: addedFlags
       .filter(([name]) => !configuredFlags.includes(name))
       .map(([name, value]) => `--${name}=${value}`),
-    setsNodeIp: kubeletFlags.includes('--node-ip'),
+    etcdImage: rejectsFlags ? undefined : etcdImage,
+    addsVoter: !(configuration.featureGates['EtcdLearnerMode'] ?? minor >= 29),
+    ...(await describeKubelet(api, survivor)),
     otherManifests: manifests.pods
       .map(({ file }) => file)
       .filter((file) => ![...controlPlaneManifests, etcd.source].includes(file) && !file.includes('/kubectl-etcd')),
   };
+}
+
+/** The kubelet's settings, and the control plane's Nodes, which a new one should be like. */
+async function describeKubelet(
+  api: KubernetesClient,
+  { root, node }: HostNode,
+): Promise<Pick<JoinTemplate, 'addresses' | 'kubeletFlags' | 'socket' | 'marks'>> {
+  const nodes = await api.list('/api/v1/nodes?labelSelector=node-role.kubernetes.io/control-plane', nodeRecord);
+  return {
+    addresses: nodes.find(({ name }) => name === node)?.addresses.filter((address) => isIP(address) > 0),
+    kubeletFlags: Object.fromEntries(parseKubeletFlags(await readKubeletFlagFiles(root))),
+    socket: await readConfiguredSocket(root),
+    marks: Object.fromEntries(nodes.map(({ name, labels, taints }) => [name, { labels, taints: [...taints] }])),
+  };
+}
+
+/** The flags that the user has added or changed, and that suit another member too. Pure. */
+export function etcdFlagsOfUser<Flag extends readonly [name: string, value: string]>(flags: readonly Flag[]): Flag[] {
+  return flags.filter(([name, value]) => !(kubeadmEtcdDefaults[name]?.test(value) ?? ownEtcdFlagPattern.test(name)));
 }
 
 /** Sorts the paths in etcd's flags. kubeadm's pod sees only the data directory and etcd's folder of certificates. Pure. */

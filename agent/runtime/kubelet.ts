@@ -15,6 +15,11 @@ const flagFiles = ['/etc/default/kubelet', '/etc/sysconfig/kubelet', '/var/lib/k
 /** kubeadm's per-node file (1.32 and later) overrides the shared one. */
 const configurationFiles = ['/var/lib/kubelet/instance-config.yaml', '/var/lib/kubelet/config.yaml'];
 
+/** The text of the kubelet unit's environment files, in the order in which their flags reach the command line. */
+export async function readKubeletFlagFiles(root: HostFilesystem): Promise<string> {
+  return (await Promise.all(flagFiles.toReversed().map((file) => root.readTextIfExists(file)))).join('\n');
+}
+
 /** The running kubelet's command line, however it was started. Undefined if none is running. */
 export async function findKubeletCommandLine(root: HostFilesystem): Promise<readonly string[] | undefined> {
   return (await root.once(readUnitKubeletCommandLine)) ?? (await findKubeletInPids(await listAllPids(root), root));

@@ -26,10 +26,26 @@ export function findRuntimeSocket(root: HostFilesystem): Promise<string> {
   return root.once(searchSocket);
 }
 
+/** The path on the host of the socket that the kubelet is told to use, if any. */
+export async function readConfiguredSocket(root: HostFilesystem): Promise<string | undefined> {
+  const endpoint = await readKubeletSetting(root, runtimeEndpointSetting).catch(ignoreUnreadableConfig);
+  return endpoint?.replace(/^unix:(?:\/\/)?/, '');
+}
+
+/**
+ * Chooses the runtime of a machine whose kubelet isn't set up yet: the one that the other nodes use, or else its only one.
+ * @returns the socket's path on the host, or the candidates if there isn't exactly one.
+ */
+export async function chooseSocket(preferred: string | undefined, root: HostFilesystem): Promise<string | string[]> {
+  const isListening = async (path: string) => await isSocketListening(await root.localPath(path));
+  if (preferred !== undefined && (await isListening(preferred))) return preferred;
+  const candidates = [];
+  for (const path of wellKnownSockets) if (await isListening(path)) candidates.push(path);
+  return candidates.length === 1 ? candidates.join() : candidates;
+}
+
 async function searchSocket(root: HostFilesystem): Promise<string> {
-  const configuredSocket = (
-    await readKubeletSetting(root, runtimeEndpointSetting).catch(ignoreUnreadableConfig)
-  )?.replace(/^unix:(?:\/\/)?/, '');
+  const configuredSocket = await readConfiguredSocket(root);
   if (configuredSocket !== undefined) return await root.localPath(configuredSocket);
   for (const candidate of wellKnownSockets) {
     const localPath = await root.localPath(candidate);

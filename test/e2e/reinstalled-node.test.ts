@@ -18,6 +18,7 @@ import { useStageToSpoil } from './own-lab.ts';
 const consent = ['--yes', '--cluster-name', 'kubernetes'];
 const allNodes = ['--ssh', 'ssh-cp1,ssh-cp2,ssh-cp3'];
 const storyTimeoutMs = 3 * caseTimeoutMs;
+const kubeletFlag = '--eviction-hard=nodefs.available<1%';
 let stage: Stage;
 let ssh: SshToNodes;
 
@@ -26,6 +27,8 @@ useStageToSpoil({ count: 3, withoutAgents: true }, async (ready, cleanup) => {
   ssh = cleanup.use(await sshToNodes(stage));
   await editByHand();
   await kubectlOn('cp2', 'create secret generic kept --from-literal=a=b');
+  await kubectlOn('cp2', 'label nodes --all site=a');
+  await kubectlOn('cp2', `patch node cp1 cp2 cp3 -p '{"spec":{"taints":[]}}'`);
 });
 
 const plugin = (argv: readonly string[]) => stage.plugin(argv, { environment: { PATH: ssh.PATH } });
@@ -43,7 +46,7 @@ async function run(code: number, ...argv: string[]): Promise<string> {
   return ran.stdout + ran.stderr;
 }
 
-/** Turns on encryption and auditing, and raises etcd's quota, without telling kubeadm. cp1 is about to be lost anyway. */
+/** Turns on encryption and auditing, and changes etcd's and the kubelet's flags, without telling kubeadm. cp1 is about to be lost anyway. */
 async function editByHand(): Promise<void> {
   const providers = [
     { aescbc: { keys: [{ name: 'a', secret: randomBytes(32).toString('base64') }] } },
@@ -76,6 +79,8 @@ async function editByHand(): Promise<void> {
       '  volumes:': '  - {name: site, hostPath: {path: /etc/site, type: Directory}}',
     });
     await addLines(node, 'etcd', { '    - etcd': '    - --quota-backend-bytes=3221225472' });
+    await stage.shell(node, 'sed -i s/snapshot-count=10000/snapshot-count=9000/ /etc/kubernetes/manifests/etcd.yaml');
+    await stage.shell(node, `sed -i 's/="/="${kubeletFlag} /' /var/lib/kubelet/kubeadm-flags.env`);
   }
   await stage.lab.happens('power-cut', 'cp2', 'cp3');
   await stage.lab.happens('boot', 'cp2', 'cp3');
@@ -86,9 +91,11 @@ async function editByHand(): Promise<void> {
 async function expectJoined(node: string): Promise<void> {
   expect(await kubectlOn(node, 'get secret kept -o jsonpath={.data.a}')).toBe('Yg==');
   expect(await kubectlOn(node, 'get nodes -l node-role.kubernetes.io/control-plane -o name')).toContain(`node/${node}`);
-  expect(await stage.shell(node, 'cat /etc/kubernetes/manifests/etcd.yaml')).toContain(
-    'quota-backend-bytes=3221225472',
-  );
+  const manifest = await stage.shell(node, 'cat /etc/kubernetes/manifests/etcd.yaml');
+  for (const flag of ['quota-backend-bytes=3221225472', 'snapshot-count=9000']) expect(manifest).toContain(flag);
+  expect(await stage.shell(node, 'cat /proc/$(pidof kubelet)/cmdline')).toContain(kubeletFlag);
+  const marks = await kubectlOn(node, `get node ${node} -o 'jsonpath={.metadata.labels.site} {.spec.taints[*].key}'`);
+  expect(marks).toMatch(/^a\b(?!.*control-plane)/);
   expect(await stage.shell(node, 'grep server: /etc/kubernetes/admin.conf')).toContain('https://cp1:6443');
   await expectNoToken(node);
 }
@@ -121,6 +128,33 @@ test(
     expect(output).toMatch(/etcd recover[^]*member replace cp1[^]*member replace cp3/);
     for (const node of ['cp1', 'cp3']) await expectJoined(node);
     await expectWholeCluster({ lab: stage.lab, run: plugin });
+  },
+  storyTimeoutMs,
+);
+
+/** cp1 and cp3 die, and are fenced by the recovery. */
+async function recoverFromCp2(): Promise<void> {
+  await run(0, 'install', '--name', 'kubernetes', ...consent);
+  await stage.lab.happens('power-cut', 'cp1', 'cp3');
+  const recovery = await plugin(['recover', '--dead', 'cp1,cp3', '--ssh', 'ssh-cp2', ...consent, '--allow-data-loss']);
+  expect(recovery.stdout + recovery.stderr).toMatch(/fence/);
+  expect((await stage.lab.etcdctl('cp2', ['member', 'list'])).stdout).toMatch(/^.*, cp2, .*\n$/);
+}
+
+test.each([
+  ['one reinstalled and one with its disk', ['cp1'], ['cp3']],
+  ['both reinstalled', ['cp1', 'cp3'], []],
+])(
+  'one command brings two fenced nodes back, %s',
+  async (_, reinstalled, returning) => {
+    await recoverFromCp2();
+    await stage.lab.happens('wipe', ...reinstalled);
+    for (const node of returning) await stage.lab.happens('boot', node);
+    const output = await run(0, 'doctor', '--fix', ...allNodes, ...consent, '--allow-data-loss');
+    for (const node of returning) expect(output).toContain(`member rejoin ${node}`);
+    for (const node of reinstalled) await expectJoined(node);
+    await expectWholeCluster({ lab: stage.lab, run: plugin });
+    for (const node of ['cp1', 'cp3']) await stage.shell(node, 'test ! -e /var/lib/kubectl-etcd/fence.json');
   },
   storyTimeoutMs,
 );

@@ -62,11 +62,7 @@ export async function generateManifests(
     for (const folder of trustFolders) {
       if ((await fileTypeOf(root, folder)) === 'folder') await mkdir(join(tempFolder, folder), { recursive: true });
     }
-    const searchPath = [
-      hostSearchPath,
-      '/opt/bin',
-      ...(kubeletProgram.startsWith('/') ? [dirname(kubeletProgram)] : []),
-    ];
+    const searchPath = [hostSearchPath, ...(kubeletProgram.startsWith('/') ? [dirname(kubeletProgram)] : [])];
     // Clear the environment, because kubeadm would copy our proxy variables into the manifests.
     const sandboxCommand = ['timeout', '8', 'unshare', '--net', 'env', '-i', `PATH=${searchPath.join(':')}`];
     const runPhase = (...args: string[]) =>

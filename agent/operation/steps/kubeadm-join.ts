@@ -13,20 +13,26 @@ import {
   controlPlaneManifests,
   deleteTokenCommand,
   joinFolder,
+  joiningMarks,
   kubeadmJoinCommands,
   type JoinCommand,
   type KubeadmJoin,
 } from '../../../core/cluster/operation/kubeadm-join.ts';
+import { kubeadmSocketOf } from '../../../core/cluster/operation/node-registration.ts';
+import { pullTimeoutMs } from '../../../core/base/protocol/new-machine.ts';
 import { hostOf } from '../../../core/base/network/url.ts';
 import { nodeCommand } from '../../../core/base/text/shell.ts';
+import type { KubernetesClient } from '../../api-server/kubernetes-client.ts';
 import { pathExists } from '../../host/fs/paths.ts';
 import { checkMachineIsEmpty, joinMarkerOf } from '../../inspect/needs/joinable.ts';
+import { ContainerRuntime } from '../../runtime/cri.ts';
+import { chooseSocket } from '../../runtime/socket.ts';
 import { createStepKubernetesClient } from './cluster-records.ts';
 import { copyMissingFiles, deleteCopiedCaFiles } from './fetch-authority.ts';
 import { removeMember } from './member-remove.ts';
 import { listMembersWithRetry } from '../../../core/api/member/membership.ts';
 import type { ConnectedStepContext, StepContext, StepDriver } from './step.ts';
-import { removeNode } from './update-records.ts';
+import { markControlPlaneNode, removeNode } from './update-records.ts';
 
 /** `kubeadm reset` empties it, but the user may have put files there, such as registry logins. */
 const kubeletFolder = '/var/lib/kubelet';
@@ -39,7 +45,8 @@ const noisePattern = /^\{"level"|^W\d{4} |WARNING (?:File|Dir)Available|stack tr
  * be needed for the quorum, so the next attempt continues with it, and only a rollback removes it.
  */
 export const kubeadmJoinStep: StepDriver<'kubeadm-join'> = {
-  apply: async (step, context) => {
+  apply: async (plannedStep, context) => {
+    const step = await withOwnSocket(plannedStep, context);
     const isContinued = await cleanUp(step, context, { keepsVoter: true });
     if (!isContinued) {
       const [refusal] = await checkMachineIsEmpty(step.template, context);
@@ -47,9 +54,13 @@ export const kubeadmJoinStep: StepDriver<'kubeadm-join'> = {
       await createMarker(context);
     }
     try {
+      await pullEtcdForVoter(step, context);
       await copyFiles(step, context);
-      await deleteOldNode(step, context);
+      const api = await connectToSurvivor(step, context);
+      await deleteOldNode(step, api, context);
       for (const command of kubeadmJoinCommands(step, isContinued)) await runCommand(command, step, context);
+      const marks = joiningMarks(step);
+      if (marks !== undefined) await markControlPlaneNode(api, { name: step.name, ...marks }, context);
       await deleteToken(step, context);
     } catch (error) {
       const isKept = await cleanUp(step, context, { keepsVoter: true }).catch(messageOf);
@@ -58,9 +69,24 @@ export const kubeadmJoinStep: StepDriver<'kubeadm-join'> = {
   },
 
   undo: async (step, context) => {
-    await cleanUp(step, context, { keepsVoter: false });
+    await cleanUp(await withOwnSocket(step, context), context, { keepsVoter: false });
   },
 };
+
+/** The machine may have another runtime than the surviving node. */
+async function withOwnSocket(step: KubeadmJoin, { root }: StepContext): Promise<KubeadmJoin> {
+  const socket = await chooseSocket(step.template.socket, root);
+  return typeof socket === 'string' ? { ...step, template: { ...step.template, socket } } : step;
+}
+
+/** A member that votes from the start can cost the quorum until it runs, so its image must be there beforehand. */
+async function pullEtcdForVoter({ template }: KubeadmJoin, { root, progress }: ConnectedStepContext): Promise<void> {
+  const { addsVoter, etcdImage, socket } = template;
+  if (addsVoter !== true || etcdImage === undefined || socket === undefined) return;
+  progress(`pulling ${etcdImage}`);
+  using runtime = new ContainerRuntime(await root.localPath(socket));
+  if ((await runtime.imageId(etcdImage)) === undefined) await runtime.pullImage(etcdImage, pullTimeoutMs);
+}
 
 async function createMarker(context: ConnectedStepContext): Promise<void> {
   const [source, part] = [await context.root.localPath(kubeletFolder), join(context.folder, 'kubelet.part')];
@@ -91,14 +117,21 @@ async function copyFiles({ from }: KubeadmJoin, context: ConnectedStepContext): 
   }
 }
 
-/** kubeadm refuses to join while a Node of this name is Ready. A Ready Node at another address is not ours, and stays. */
-async function deleteOldNode({ name, address, template }: KubeadmJoin, context: ConnectedStepContext): Promise<void> {
+async function connectToSurvivor({ template }: KubeadmJoin, context: ConnectedStepContext): Promise<KubernetesClient> {
   const { root } = context;
   const { certificate = '', key = '' } = readKubeconfig(await root.readText(adminConf), adminConf).client ?? {};
   const file = `${joinFolder}/admin.pem`;
   await writeDurably(await root.localPath(file), `${certificate}\n${key}`, { mode: 0o600 });
   const apiServer = { url: template.server, certificateFile: file, keyFile: file };
-  const api = createStepKubernetesClient({ apiServer }, context);
+  return createStepKubernetesClient({ apiServer }, context);
+}
+
+/** kubeadm refuses to join while a Node of this name is Ready. A Ready Node at another address is not ours, and stays. */
+async function deleteOldNode(
+  { name, address }: KubeadmJoin,
+  api: KubernetesClient,
+  context: StepContext,
+): Promise<void> {
   const oldNode = await api.get(`/api/v1/nodes/${name}`);
   const has = (list: string, fields: Readonly<Record<string, string>>) =>
     [getValueAtPath(oldNode, ['status', list])]
@@ -136,7 +169,7 @@ async function cleanUp(
   const { root } = context;
   if (!(await pathExists(joinMarkerOf(context)))) return false;
   await deleteToken(step, context);
-  const { pki, dataDir } = step.template;
+  const { pki, dataDir, socket } = step.template;
   const [ca, certificate, key] = await Promise.all(
     ['ca.crt', 'peer.crt', 'peer.key'].map((name) => root.readTextIfExists(posix.join(pki, 'etcd', name))),
   );
@@ -151,7 +184,8 @@ async function cleanUp(
     if (member !== undefined) {
       await removeMember(member, { ...context, etcd: endpointAt, reach: ({ url }) => endpointAt(url) });
     }
-    const run = nodeCommand`kubeadm reset --force --skip-phases=preflight,remove-etcd-member --cert-dir ${pki}`;
+    const flags = ['--cert-dir', pki, ...(socket === undefined ? [] : ['--cri-socket', kubeadmSocketOf(socket)])];
+    const run = nodeCommand`kubeadm reset --force --skip-phases=preflight,remove-etcd-member ${flags}`;
     await runCommand({ note: 'reset the machine', run }, step, context);
   }
   await rm(await root.localPath(posix.join(dataDir, 'member')), { recursive: true, force: true });

@@ -2,8 +2,8 @@ import { readlink, realpath } from 'node:fs/promises';
 import { join, posix } from 'node:path';
 import { Failure, messageOf, systemErrorCode } from '../errors/failure.ts';
 
-/** The PATH for host programs. */
-export const hostSearchPath = '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin';
+/** The PATH for host programs: root's on most hosts, and /opt/bin for hosts with a read-only /usr, such as Flatcar. */
+export const hostSearchPath = '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:/opt/bin';
 
 /** The most symlinks that the kernel follows before it fails with ELOOP (path_resolution(7)). */
 const maxLinks = 40;

@@ -2,15 +2,18 @@
  * How kubeadm joins a reinstalled machine to the control plane, through a surviving node. An agent runs these commands,
  * and the plugin prints them for a user without SSH. Pure. See plugin/repairs/member/DESIGN.md.
  */
-import { isIPv6 } from 'node:net';
+import { isIP, isIPv6 } from 'node:net';
 import * as v from 'valibot';
 import { absolutePath, shortText } from '../../base/protocol/values.ts';
 import { hostOf } from '../../base/network/url.ts';
 import { nodeCommand, restartKubeletCommand, withStartLimitReset } from '../../base/text/shell.ts';
+import { commonMarks, type NodeMarks } from '../../data/kubernetes/node.ts';
+import { mentionsAddress, moveHosts } from './address-moves.ts';
+import { labelsAndTaints, nodeRegistration, portableKubeletValue } from './node-registration.ts';
 
 const ipAddress = v.pipe(v.string(), v.ip());
 
-/** What a control-plane node knows about joining another one. Contains no secrets. */
+/** What a control-plane node knows about joining another one. Contains no secrets. Plans of 0.4.0 lack the optional fields. */
 export const joinTemplate = v.object({
   /** The surviving node's API server, at its own address. */
   server: v.pipe(v.string(), v.url()),
@@ -24,10 +27,19 @@ export const joinTemplate = v.object({
   files: v.array(absolutePath),
   /** The mounted folders that the kubelet doesn't create. */
   folders: v.array(absolutePath),
-  /** The flags that were added to etcd's manifest, but not to kubeadm's configuration. */
+  /** The flags that were added to etcd's manifest or changed there, but not in kubeadm's configuration. */
   etcdFlags: v.array(v.string()),
-  /** Whether the kubelet is told its address, as on machines with several networks. */
-  setsNodeIp: v.boolean(),
+  /** Absent if kubeadm's own image must be used. */
+  etcdImage: v.optional(v.string()),
+  /** Set if kubeadm adds a member as a voter, instead of as a learner. */
+  addsVoter: v.optional(v.boolean()),
+  /** The surviving node's own IP addresses, and the flags of its kubelet. */
+  addresses: v.optional(v.array(ipAddress)),
+  kubeletFlags: v.optional(v.record(v.string(), v.string())),
+  /** The socket of its container runtime. */
+  socket: v.optional(absolutePath),
+  /** The labels and taints of the control plane's Nodes, by name. */
+  marks: v.optional(v.record(v.string(), labelsAndTaints)),
   /** The manifests of other static pods, which are not copied. */
   otherManifests: v.array(absolutePath),
 });
@@ -47,6 +59,8 @@ export const kubeadmJoinStep = v.object({
   /** The name of the Node and of its member. */
   name: shortText,
   address: ipAddress,
+  /** All of the machine's addresses, such as its address in the other IP family. */
+  addresses: v.optional(v.array(ipAddress)),
   /** The client URL and database size of the member on `from`. */
   member: v.object({ url: v.string(), sizeBytes: v.number() }),
 });
@@ -58,6 +72,8 @@ export const joinFolder = '/run/kubectl-etcd-join';
 const [discoveryFile, tokenFile, configFile] = ['discovery.conf', 'token', 'join.json'].map(
   (name) => `${joinFolder}/${name}`,
 ) as [string, string, string];
+
+const tokenPlaceholder = 'THE TOKEN';
 
 export const controlPlaneManifests: readonly string[] = ['apiserver', 'controller-manager', 'scheduler'].map(
   (name) => `/etc/kubernetes/manifests/kube-${name}.yaml`,
@@ -72,6 +88,62 @@ export function catchUpSeconds({ member }: KubeadmJoin): number {
   return 120 + Math.round(member.sizeBytes / 2e6);
 }
 
+/** The address among `own` that is most like another machine's, and so is probably on the same network. */
+export function mostSimilarAddress(own: readonly string[], other: string): string | undefined {
+  const likeness = (address: string) => address.split('').findIndex((letter, index) => letter !== other[index]);
+  return own.toSorted((a, b) => likeness(b) - likeness(a))[0];
+}
+
+/** Replaces the surviving node's name and addresses in a flag. Null if the new machine has no such address. */
+function moveToNewNode(name: string, value: string, join: KubeadmJoin): string | null {
+  const { from, address, addresses = [], template } = join;
+  const survivorAddress = hostOf(template.server);
+  const namedAddresses = value
+    .split(',')
+    .filter((item) => name === 'node-ip' && isIP(item) > 0 && !/^[0.:]+$/.test(item));
+  const counterparts = [survivorAddress, ...(template.addresses ?? []), ...namedAddresses].map((host) => {
+    const candidates = addresses.filter((own) => isIP(own) === isIP(host) && own !== host);
+    return { from: host, to: host === survivorAddress ? address : mostSimilarAddress(candidates, host) };
+  });
+  const moves = [{ from, to: join.name }, ...counterparts.flatMap(({ from, to }) => (to ? { from, to } : []))];
+  const items = value
+    .split(',')
+    .filter((item) => counterparts.every(({ from, to }) => to !== undefined || !mentionsAddress(item, from)));
+  const setting = { name, key: name.replaceAll('-', ''), form: 'flag', value: items.join() } as const;
+  return items.length === 0 ? null : moveHosts(setting, moves);
+}
+
+/**
+ * The surviving kubelet's flags, adapted to the new machine.
+ * @returns also the flags that were dropped, wholly or in part, because they describe only the surviving machine.
+ */
+export function joiningKubeletFlags(join: KubeadmJoin): { flags: Map<string, string>; dropped: string[] } {
+  const [flags, dropped] = [new Map<string, string>(), new Array<string>()];
+  for (const [name, value] of Object.entries(join.template.kubeletFlags ?? {})) {
+    // The kubelet's unit names the files that kubeadm writes.
+    if (/^(?:config|(?:bootstrap-)?kubeconfig)$/.test(name)) continue;
+    const portableValue = value.includes('$') ? null : portableKubeletValue({ key: name.replaceAll('-', ''), value });
+    const newValue = portableValue && moveToNewNode(name, portableValue, join);
+    if (newValue !== null) flags.set(name, newValue);
+    if (newValue?.split(',').length !== value.split(',').length) dropped.push(`--${name}=${value}`);
+  }
+  return { flags, dropped };
+}
+
+/** The files and folders that the kubelet's flags name, and that neither the join nor the kubelet creates. */
+export function pathsForKubelet(join: KubeadmJoin): string[] {
+  return [...joiningKubeletFlags(join).flags]
+    .filter(([name]) => /(?:config|config-dir|bin-dir|resolv-conf|(?:ca|cert|key)-file)$/.test(name))
+    .flatMap(([, path]) => (path.startsWith('/') && !join.template.files.includes(path) ? path : []));
+}
+
+/** The old Node's labels and taints if it still exists, and otherwise those that the other nodes share. */
+export function joiningMarks({ name, template: { marks = {} } }: KubeadmJoin): NodeMarks | undefined {
+  const nodes = Object.entries(marks);
+  const ownNodes = nodes.filter(([node]) => node === name);
+  return nodes.length === 0 ? undefined : commonMarks((ownNodes.length > 0 ? ownNodes : nodes).map(([, its]) => its));
+}
+
 export interface JoinCommand {
   readonly note: string;
   readonly run: string;
@@ -83,10 +155,15 @@ export interface JoinCommand {
  */
 export function kubeadmJoinCommands(join: KubeadmJoin, isContinued = false): JoinCommand[] {
   const { from, address, template } = join;
-  const { server, endpoint, folders, etcdFlags, minor } = template;
+  const { server, endpoint, folders, minor } = template;
   // Only these settings name the node itself. Others, such as the tokens' issuer, must be equal on all nodes.
   const moveAddress = String.raw`/-address|host:|--etcd-servers=[^,]*$/s/\b${hostOf(server).replaceAll('.', String.raw`\.`)}\b/${address}/`;
-  const etcdPatch = etcdFlags.map((value) => ({ op: 'add', path: '/spec/containers/0/command/-', value }));
+  const etcdPatch = etcdPatchOf(join);
+  const patchFlags = etcdPatch.length > 0 && minor >= 19 && minor < 22 ? [`--experimental-patches=${joinFolder}`] : [];
+  // A kubelet's flag may contain a percent sign.
+  const configFormat = JSON.stringify(joinConfiguration(join))
+    .replace(/[%\\]/g, '$&$&')
+    .replace(tokenPlaceholder, '%s');
   const skippedPhases = [...(isContinued ? ['preflight'] : []), 'control-plane-prepare/control-plane'];
   const chain = (...commands: (string | false)[]) => commands.filter(Boolean).join(' && ');
   return [
@@ -105,7 +182,7 @@ export function kubeadmJoinCommands(join: KubeadmJoin, isContinued = false): Joi
       note: "create a token, and kubeadm's configuration",
       run: chain(
         nodeCommand`kubeadm token create --kubeconfig ${discoveryFile} --ttl 2h > ${tokenFile}`,
-        nodeCommand`printf ${JSON.stringify(joinConfiguration(join))} "$(cat ${tokenFile})" > ${configFile}`,
+        nodeCommand`printf ${configFormat} "$(cat ${tokenFile})" > ${configFile}`,
         etcdPatch.length > 0 && nodeCommand`printf %s ${JSON.stringify(etcdPatch)} > ${`${joinFolder}/etcd+json.json`}`,
       ),
     },
@@ -113,7 +190,7 @@ export function kubeadmJoinCommands(join: KubeadmJoin, isContinued = false): Joi
       note: 'let kubeadm join the machine',
       run: withStartLimitReset(
         'kubelet',
-        nodeCommand`kubeadm join --config ${configFile} --skip-phases=${skippedPhases.join()} --ignore-preflight-errors=${ignoredChecks(template).join()}`,
+        nodeCommand`kubeadm join ${['--config', configFile, ...patchFlags]} --skip-phases=${skippedPhases.join()} --ignore-preflight-errors=${ignoredChecks(template).join()}`,
       ),
     },
     {
@@ -147,19 +224,40 @@ function ignoredChecks({ dataDir }: JoinTemplate): string[] {
   return [...pathChecks.map((check) => check.replaceAll('/', '-')), 'ImagePull', 'NumCPU', 'Mem', 'SystemVerification'];
 }
 
-/** A format for printf, with `%s` for the token. Token discovery would go on to the address in cluster-info. */
+/** kubeadm must write etcd's manifest, so the surviving member's image and flags go in as a patch. The last flag wins. */
+function etcdPatchOf(join: KubeadmJoin): object[] {
+  const { etcdFlags, etcdImage } = join.template;
+  const flags = etcdFlags.map((flag) => {
+    const [, urls] = /^--listen-metrics-urls=(.*)/.exec(flag) ?? [];
+    return urls === undefined
+      ? flag
+      : `--listen-metrics-urls=${moveToNewNode('listen-metrics-urls', urls, join) ?? ''}`;
+  });
+  return [
+    ...(etcdImage === undefined ? [] : [{ op: 'replace', path: '/spec/containers/0/image', value: etcdImage }]),
+    ...flags.map((value) => ({ op: 'add', path: '/spec/containers/0/command/-', value })),
+  ];
+}
+
+/** Token discovery would go on to the address in cluster-info, so kubeadm gets a file. */
 function joinConfiguration(join: KubeadmJoin): object {
   const { name, address, template } = join;
-  const { minor, server, setsNodeIp, etcdFlags } = template;
+  const { minor, server, socket } = template;
   const version = 2 + Number(minor >= 22) + Number(minor >= 31);
-  const kubeletExtraArgs = version === 4 ? [{ name: 'node-ip', value: address }] : { 'node-ip': address };
+  const apiVersion = `kubeadm.k8s.io/v1beta${version}`;
+  const registration = { name, socket, flags: joiningKubeletFlags(join).flags, taints: joiningMarks(join)?.taints };
+  const timeouts = {
+    etcdAPICall: `${catchUpSeconds(join)}s`,
+    // This becomes the limit of etcd's startup probe, which fails while the member copies the data.
+    controlPlaneComponentHealthCheck: `${120 + catchUpSeconds(join)}s`,
+  };
   return {
-    apiVersion: `kubeadm.k8s.io/v1beta${version}`,
+    apiVersion,
     kind: 'JoinConfiguration',
-    discovery: { file: { kubeConfigPath: discoveryFile }, tlsBootstrapToken: '%s' },
-    nodeRegistration: { name, ...(setsNodeIp && { kubeletExtraArgs }) },
+    discovery: { file: { kubeConfigPath: discoveryFile }, tlsBootstrapToken: tokenPlaceholder },
+    nodeRegistration: nodeRegistration(registration, apiVersion),
     controlPlane: { localAPIEndpoint: { advertiseAddress: address, bindPort: Number(new URL(server).port || 443) } },
-    ...(etcdFlags.length > 0 && version > 2 && { patches: { directory: joinFolder } }),
-    ...(version === 4 && { timeouts: { etcdAPICall: `${catchUpSeconds(join)}s` } }),
+    ...(etcdPatchOf(join).length > 0 && version > 2 && { patches: { directory: joinFolder } }),
+    ...(version === 4 && { timeouts }),
   };
 }

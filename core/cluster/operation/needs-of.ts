@@ -3,6 +3,7 @@ import { posix } from 'node:path';
 import { omitUndefined } from '../../base/encoding/defined.ts';
 import { connectionNeeds } from './connections-of.ts';
 import { operationKinds } from './kinds.ts';
+import { pathsForKubelet } from './kubeadm-join.ts';
 import type { NodeRequirement, PreflightRequest, PlannedEtcdConfig } from './needs.ts';
 import type { DataDirectories } from './locations.ts';
 import { allSteps, type NodeStep, type Plan } from './plan.ts';
@@ -91,11 +92,17 @@ const needsByKind: {
   'stage-authorities': ({ authorities }) => authorities.flatMap(newFileNeeds),
   'exchange-files': ({ files }) => files.map(({ file }) => ({ need: 'replaceable', file })),
   'fetch-authority': ({ authorities }) => authorities.flatMap(newPairNeeds),
-  'kubeadm-join': ({ template: { minor, pki, dataDir, files }, address, member }, { operation }) => [
-    { need: 'joinable', minor, pki, dataDir, address, operation },
-    { need: 'space', folder: dataDir, bytes: member.sizeBytes + dataOverheadBytes },
-    ...[dataDir, ...files.map((file) => posix.dirname(file))].map((folder) => ({ need: 'writable', folder }) as const),
-  ],
+  'kubeadm-join': (join, { operation }) => {
+    const { template, address, member } = join;
+    const { minor, pki, dataDir, files, socket } = template;
+    return [
+      { need: 'joinable', minor, pki, dataDir, address, socket, kubeletPaths: pathsForKubelet(join), operation },
+      { need: 'space', folder: dataDir, bytes: member.sizeBytes + dataOverheadBytes },
+      ...[dataDir, ...files.map((file) => posix.dirname(file))].map(
+        (folder) => ({ need: 'writable', folder }) as const,
+      ),
+    ];
+  },
   'replace-addresses': ({ files }) => files.map((file) => ({ need: 'replaceable', file })),
   'put-back-files': ({ files }) => files.flatMap(({ path }) => newFileNeeds({ file: path })),
   // These steps only talk to etcd, an API server or systemd, or write a few bytes to the agent's state. Their

@@ -108,6 +108,10 @@ const joinableNeed = v.object({
   pki: absolutePath,
   dataDir: absolutePath,
   address: shortText,
+  /** The socket of the other nodes' runtime. */
+  socket: v.optional(absolutePath),
+  /** The files and folders without which the kubelet wouldn't start. */
+  kubeletPaths: v.optional(v.array(absolutePath)),
   /** What this operation has put on the machine doesn't count. */
   operation: operationId,
 });

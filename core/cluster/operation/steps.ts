@@ -12,6 +12,7 @@ import { certificateSteps } from './certificate-steps.ts';
 import { clusterIdentity, memberIdentity } from './identity.ts';
 import { kubeadmJoinStep } from './kubeadm-join.ts';
 import { apiServerEndpoint, dataDirectories } from './locations.ts';
+import { labelsAndTaints } from './node-registration.ts';
 import { workload } from './workload.ts';
 import { absolutePath, fileGmac, nonNegativeInt, hexId, sha256 } from '../../base/protocol/values.ts';
 
@@ -272,10 +273,6 @@ const restartKubeletStep = v.object({
 /** Tests a write and a read through the first API server. */
 const canaryStep = v.object({ kind: v.literal('canary'), apiServer: apiServerEndpoint });
 const boundedText = v.pipe(v.string(), v.maxLength(1000));
-const labelsAndTaints = v.object({
-  labels: v.record(boundedText, boundedText),
-  taints: v.array(v.object({ key: boundedText, value: v.optional(boundedText), effect: boundedText })),
-});
 /**
  * Updates the Nodes, kubeadm's ConfigMaps and the API server endpoints to name exactly the cluster's current machines.
  * Uses the API server, once all machines are running.

@@ -8,6 +8,7 @@ import { findStaticPodManifest } from '../../../core/backups/bundle/missing-item
 import { isNewerMinor } from '../../../core/base/versions/etcd-versions.ts';
 import { editSettings, findFlags } from '../../../core/base/files/settings.ts';
 import { belongsToCluster, moveHosts } from '../../../core/cluster/operation/address-moves.ts';
+import { nodeRegistration, parseKubeletFlags } from '../../../core/cluster/operation/node-registration.ts';
 import { hostOf, isLoopback } from '../../../core/base/network/url.ts';
 import {
   etcdServersFor,
@@ -16,7 +17,7 @@ import {
   type MachineSettings,
   type SettingChange,
 } from './machine-settings.ts';
-import { counterpartOf, criSocketOf, hostMovesOf, listLostNodes } from './successors.ts';
+import { counterpartOf, hostMovesOf, listLostNodes } from './successors.ts';
 import type { RebuildTarget } from './target.ts';
 
 export const kubeletFlagsPath = '/var/lib/kubelet/kubeadm-flags.env';
@@ -143,17 +144,12 @@ export function kubeadmConfiguration(settings: MachineSettings): string {
   const { name, address } = machine;
   const { text } = storedClusterConfiguration(target);
   const apiVersion = /^apiVersion: (\S+)$/m.exec(text)?.[1] ?? '';
-  // Omit the flags that kubeadm generates for each machine and version when it rewrites the kubelet's flags file.
-  const generatedFlagPattern = /^(?:container-runtime(?:-endpoint)?|pod-infra-container-image|hostname-override)$/;
-  const flags = [...kubeletFlags(settings)].filter(([flag]) => !generatedFlagPattern.test(flag));
-  const kubeletExtraArgs = /v1beta[123]$/.test(apiVersion)
-    ? Object.fromEntries(flags)
-    : flags.map(([flag, value]) => ({ name: flag, value }));
+  const registration = { name, socket: machine.runtimes?.[0], flags: kubeletFlags(settings) };
   const initConfigurationLines = [
     `apiVersion: ${apiVersion}`,
     'kind: InitConfiguration',
     `localAPIEndpoint: {advertiseAddress: ${JSON.stringify(address)}, bindPort: ${target.oldNode.port}}`,
-    `nodeRegistration: ${JSON.stringify({ name, criSocket: criSocketOf(machine), kubeletExtraArgs })}`,
+    `nodeRegistration: ${JSON.stringify(nodeRegistration(registration, apiVersion))}`,
   ];
   // Add etcd's hosts to its certificates. kubeadm knows only the API server's address, but etcd may use a separate
   // network.
@@ -186,9 +182,7 @@ export function kubeletConfiguration(settings: MachineSettings): string {
 export function kubeletFlags(settings: MachineSettings): Map<string, string> {
   const { files, cluster, oldNode } = settings.target;
   const savedFlags = files.get(kubeletFlagsPath)?.toString('utf8');
-  const text = settings.adapt(kubeletFlagsPath, savedFlags ?? '').replace(/^\s*#.*/gm, '');
-  const flagMatches = [...text.matchAll(/--([\w-]+)(?:(?:=| +(?=[^\s"-]))([^\s"]*))?/g)];
-  const flags = new Map(flagMatches.map(([, name = '', value = 'true']) => [name, value]));
+  const flags = parseKubeletFlags(settings.adapt(kubeletFlagsPath, savedFlags ?? ''));
   const addFlagIfMissing = (name: string, value: string) => {
     if (flags.has(name)) return;
     flags.set(name, value);

@@ -4,9 +4,9 @@
  */
 import { isIP } from 'node:net';
 import { editSettings, type Setting } from '../../../core/base/files/settings.ts';
-import { isMachineLabel } from '../../../core/data/kubernetes/node.ts';
 import { belongsToCluster, moveHosts, type HostMove } from '../../../core/cluster/operation/address-moves.ts';
 import { formatInitialClusterFlag } from '../../../core/cluster/operation/identity.ts';
+import { portableKubeletValue } from '../../../core/cluster/operation/node-registration.ts';
 import { hostOf, isLoopback } from '../../../core/base/network/url.ts';
 import { bracketIfIpv6 } from './old-node.ts';
 import {
@@ -103,12 +103,9 @@ export class MachineSettings {
       case 'nodeip':
         return /^(?:::|0\.0\.0\.0)$/.test(value) ? value : this.nodeAddresses(value.split(',')).join();
       case 'providerid':
-        return null;
       case 'nodelabels': {
-        const keptLabels = value.split(',').filter((label) => !isMachineLabel(label.replace(/=.*/, '')));
-        return keptLabels.length === 0
-          ? null
-          : moveHosts({ ...setting, value: keptLabels.join() }, this.#machineHosts.moves);
+        const portableValue = portableKubeletValue(setting);
+        return portableValue && moveHosts({ ...setting, value: portableValue }, this.#machineHosts.moves);
       }
       case 'resolvconf':
         return [systemdResolvConf, '/etc/resolv.conf'].includes(value) ? machine.resolvConf : value;
@@ -117,8 +114,7 @@ export class MachineSettings {
         return socket === undefined || value.endsWith(socket) ? value : criSocketOf(machine);
       case 'tlscertfile':
       case 'tlsprivatekeyfile':
-        // Drop references to the old kubelet's certificate, which isn't copied. The new kubelet then generates its own.
-        return target.oldNode.units.length === 0 && value.startsWith('/var/lib/kubelet/pki/') ? null : value;
+        return target.oldNode.units.length === 0 ? portableKubeletValue(setting) : value;
       case 'controlplaneendpoint':
         return target.endpoint === target.oldNode.endpoint ? value : target.endpoint;
       case 'interface':

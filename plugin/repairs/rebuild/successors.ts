@@ -1,6 +1,7 @@
 /** Matches each lost node to a new machine, and each of the node's addresses to an address of that machine. Pure. */
 import { isIP } from 'node:net';
 import type { HostMove } from '../../../core/cluster/operation/address-moves.ts';
+import { kubeadmSocketOf } from '../../../core/cluster/operation/node-registration.ts';
 import { containerBridge, isInSubnet, type InterfaceAddress } from '../../cluster/machine-networks.ts';
 import type { BackedUpNode } from './old-node.ts';
 import type { MachineAddress, RebuildTarget } from './target.ts';
@@ -111,9 +112,8 @@ export function interfaceFor(
   return matchingInterfaces[0] ?? mainInterfaceOf(machine) ?? oldInterface;
 }
 
-/** The runtime's socket for kubeadm, which recognizes dockershim only by its bare path. */
 export function criSocketOf({ runtimes: [socket] = [] }: MachineAddress): string | undefined {
-  return socket === undefined || socket.endsWith('/dockershim.sock') ? socket : `unix://${socket}`;
+  return socket && kubeadmSocketOf(socket);
 }
 
 function mainInterfaceOf({ networks = [], address }: MachineAddress): string | undefined {

@@ -2,7 +2,7 @@
 import { expect, test } from '@jest/globals';
 import { mkdir } from 'node:fs/promises';
 import { joinMarkerOf } from '../../../../agent/inspect/needs/joinable.ts';
-import { pathsInEtcdFlags } from '../../../../agent/operation/join-template.ts';
+import { etcdFlagsOfUser, pathsInEtcdFlags } from '../../../../agent/operation/join-template.ts';
 import { closeJoin, kubeadmJoinStep } from '../../../../agent/operation/steps/kubeadm-join.ts';
 import type { ConnectedStepContext } from '../../../../agent/operation/steps/step.ts';
 import { exampleJoin } from '../../../core/cluster/operation/example-join.ts';
@@ -11,7 +11,11 @@ import { scratchRoot } from '../../host/fs/scratch-root.ts';
 const files = { '/etc/kubernetes/pki/ca.key': 'the key', '/etc/site/encryption.yaml': 'ours' };
 
 /** @returns the failure, the commands that were run, and the machine's files afterwards. */
-async function attempt(existing: Readonly<Record<string, string>>, way: 'apply' | 'undo' = 'apply') {
+async function attempt(
+  existing: Readonly<Record<string, string>>,
+  way: 'apply' | 'undo' = 'apply',
+  step = exampleJoin,
+) {
   await using host = await scratchRoot(existing);
   const { root } = host;
   const folder = await root.localPath('/state');
@@ -28,7 +32,7 @@ async function attempt(existing: Readonly<Record<string, string>>, way: 'apply' 
     fetchJoinFiles: () =>
       Promise.resolve(Object.entries(files).map(([path, text]) => ({ path, mode: 0o600, base64: btoa(text) }))),
   } as unknown as ConnectedStepContext;
-  const failure: unknown = await kubeadmJoinStep[way](exampleJoin, context).catch((error: unknown) => error);
+  const failure: unknown = await kubeadmJoinStep[way](step, context).catch((error: unknown) => error);
   const left: Record<string, string> = {};
   for (const path of Object.keys({ ...files, ...existing })) {
     const text = await root.readTextIfExists(path);
@@ -88,4 +92,24 @@ test("the files in etcd's flags are copied, unless kubeadm's pod couldn't see th
     files: ['/etc/kubernetes/pki/etcd/jwt.key'],
     unmounted: ['/var/lib/etcd-wal'],
   });
+});
+
+test.each([
+  ['snapshot-count', '10000', false],
+  ['snapshot-count', '5000', true],
+  ['feature-gates', 'InitialCorruptCheck=true,CompactHashCheck=true', true],
+  ['listen-metrics-urls', 'http://127.0.0.1:2381', false],
+  ['listen-metrics-urls', 'http://0.0.0.0:2381', true],
+  ['listen-metrics-urls', 'http://10.0.0.2:2381,http://127.0.0.1:2381', true],
+  ['listen-metrics-urls', 'http://10.0.0.2:2381', false],
+  ['listen-peer-urls', 'https://10.0.0.2:2380', false],
+])("etcd's --%s=%s is passed on: %s", (name, value, expected) => {
+  expect(etcdFlagsOfUser([[name, value]])).toHaveLength(Number(expected));
+});
+
+test("a member that would vote at once isn't added if etcd's image can't be pulled", async () => {
+  const template = { ...exampleJoin.template, addsVoter: true, etcdImage: 'etcd:3.5.9', socket: '/run/gone.sock' };
+  const { failure, commands, left } = await attempt({}, 'apply', { ...exampleJoin, template });
+  expect(failure).toMatchObject({ reason: 'machine-not-set-up', what: expect.stringContaining('runtime') });
+  expect([commands.filter((command) => command.includes('kubeadm join')), left]).toEqual([[], {}]);
 });

@@ -16,7 +16,7 @@ export const exampleJoin: KubeadmJoin = {
     files: ['/etc/kubernetes/pki/ca.key'],
     folders: [],
     etcdFlags: [],
-    setsNodeIp: true,
+    kubeletFlags: { 'node-ip': '10.0.0.2' },
     otherManifests: [],
   },
 };
