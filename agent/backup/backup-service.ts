@@ -21,6 +21,7 @@ import { localOrRemoteMemberEndpoint, type LocalEtcdAccessor } from '../setups/l
 import { ActiveRuns } from './active-runs.ts';
 import { BundleKeys } from './bundle-keys.ts';
 import { BackupChainChecker } from './chain/chain-checks.ts';
+import { RevisionLog } from './chain/revision-log.ts';
 import { BackupHistoryKeeper, type DataReplacement } from './history.ts';
 import { MachineRecord, readMachine, type Machine } from './machine-record.ts';
 import { MemberComparer } from './member-comparer.ts';
@@ -65,6 +66,7 @@ export class BackupService {
   readonly sentNotifications: SentNotifications;
   readonly attempts: WorkAttempts;
   readonly checks: BackupChainChecker;
+  readonly revisions: RevisionLog;
   readonly dependencies: BackupDependencies;
   /** Files that scheduled backups have begun writing to a store, and that have no manifest yet. */
   readonly unfinishedFiles: PersistentCache;
@@ -84,7 +86,7 @@ export class BackupService {
     this.node = dependencies.node;
     const disks = new BackupDiskGuard({ ...dependencies, root: dependencies.operations.root });
     this.stores = new BackupStoreManager({ ...dependencies, disks });
-    this.records = new BackupRunHistory(dependencies.stateDirectory);
+    this.records = new BackupRunHistory(dependencies.stateDirectory, dependencies.log);
     this.history = new BackupHistoryKeeper({ ...dependencies, lastDataReplacement: () => this.lastDataReplacement() });
     this.machine = new MachineRecord({
       ...dependencies,
@@ -97,6 +99,7 @@ export class BackupService {
     this.sentNotifications = new SentNotifications(dependencies.stateDirectory);
     this.attempts = new WorkAttempts(dependencies.stateDirectory);
     this.checks = new BackupChainChecker(this);
+    this.revisions = new RevisionLog(dependencies);
     this.unfinishedFiles = new PersistentCache(
       join(dependencies.stateDirectory, backupRecordsFolder, 'unfinished.json'),
     );
@@ -215,6 +218,10 @@ export class BackupService {
 
   get schedules(): readonly ScheduleRecord[] {
     return readSchedules(this.dependencies.installation.register()).schedules;
+  }
+
+  get takesIncrements(): boolean {
+    return this.schedules.some(({ incrementMinutes, paused }) => incrementMinutes !== undefined && paused !== true);
   }
 
   async role(etcd = this.dependencies.etcd) {

@@ -10,7 +10,7 @@ import {
   lastNotification,
   type LastNotification,
 } from '../../core/backups/node-state.ts';
-import { formatFailureSummary, fallbackOn } from '../../core/base/errors/failure.ts';
+import { formatFailureSummary, fallbackOn, messageOf, systemErrorCode } from '../../core/base/errors/failure.ts';
 import { SerialQueue } from '../../core/base/async/serial-queue.ts';
 import { parseBackupFileName } from '../../core/data/snapshot/store-names.ts';
 import { isInFuture } from '../../core/data/snapshot/taken-at.ts';
@@ -23,6 +23,7 @@ const maxRecords = 4_000;
 const rewriteMarginRecords = 1_000;
 /** Increments have a separate limit, or thousands of them a day would push out the records of the full backups. */
 const maxIncrementRecords = 500;
+const maxUnsavedRecords = 20;
 
 /**
  * This node's run history: an append-only file of JSON lines, each synced to disk before anything acts on it. A line
@@ -41,8 +42,19 @@ export class BackupRunHistory {
   #recordsInFile = 0;
   readonly #writeQueue = new SerialQueue();
 
-  constructor(stateDirectory: string) {
+  readonly #log: (line: string) => void;
+  /** The records that couldn't be written. They are tried again with the next one. */
+  #unsavedRuns: readonly RunRecord[] = [];
+  #whyUnsaved: string | undefined;
+
+  constructor(stateDirectory: string, log: (line: string) => void) {
     this.#path = join(stateDirectory, backupRecordsFolder, 'runs.jsonl');
+    this.#log = log;
+  }
+
+  /** Set while the file lacks some records, as on a full disk. */
+  get whyUnsaved(): string | undefined {
+    return this.#whyUnsaved;
   }
 
   async read(): Promise<void> {
@@ -91,14 +103,29 @@ export class BackupRunHistory {
     this.#listeners.push(listener);
   }
 
-  /** The record appears in `all` immediately, and is on disk when the promise resolves. */
+  /**
+   * The record appears in `all` immediately, and is on disk when the promise resolves, unless `whyUnsaved` is then set.
+   * Never fails, because a backup in the store is good even if this node can't write that down.
+   */
   async append(record: RunRecord): Promise<void> {
     this.#add(record);
     for (const listener of this.#listeners) listener(record);
-    await this.#writeQueue.run(() => this.#write(record));
+    await this.#writeQueue.run(async () => {
+      this.#unsavedRuns = recentRuns([...this.#unsavedRuns, record], maxUnsavedRecords);
+      try {
+        await this.#write(this.#unsavedRuns);
+        this.#unsavedRuns = [];
+        this.#whyUnsaved = undefined;
+      } catch (error) {
+        const isFull = ['ENOSPC', 'EDQUOT'].includes(systemErrorCode(error) ?? '');
+        const why = isFull ? `the disk of ${dirname(this.#path)} is full` : messageOf(error);
+        if (why !== this.#whyUnsaved) this.#log(`cannot record the backups on this node: ${why}`);
+        this.#whyUnsaved = why;
+      }
+    });
   }
 
-  async #write(record: RunRecord): Promise<void> {
+  async #write(records: readonly RunRecord[]): Promise<void> {
     await mkdir(dirname(this.#path), { recursive: true, mode: 0o700 });
     this.#recordsInFile += 1;
     if (this.#recordsInFile > maxRecords + rewriteMarginRecords) {
@@ -108,7 +135,7 @@ export class BackupRunHistory {
       return;
     }
     // Start with a newline, so that a truncated previous line can't corrupt this one.
-    await appendDurably(this.#path, `\n${formatRecordLine(record)}`);
+    await appendDurably(this.#path, `\n${records.map(formatRecordLine).join('')}`);
     if (this.#recordsInFile === 1) await syncDirectory(dirname(this.#path));
   }
 }

@@ -37,6 +37,11 @@ export function backupRoutes(backups: BackupService): Routes {
       return await backupStateOf(backups, runCount);
     }),
 
+    route(backupApi.revisions, ({ query: { ageMs = 0 } }) => ({
+      samples: backups.revisions.recent(ageMs),
+      nowMs: Date.now(),
+    })),
+
     route(backupApi.history, async () => {
       await backups.load();
       return { history: backups.dependencies.installation.credentials() && backups.history.current };

@@ -78,13 +78,16 @@ export async function runBackup(
     const record = successRecordOf(attempt, result);
     await backups.records.append(record);
     const { name, manifest, storedBytes, verifyMs } = result;
-    onEvent({ event: 'done', name, manifest, storedBytes, tookMs: tookMs(), verifyMs: Math.round(verifyMs) });
+    const times = { tookMs: tookMs(), verifyMs: Math.round(verifyMs) };
+    onEvent({ event: 'done', name, manifest, storedBytes, ...times, whyUnrecorded: backups.records.whyUnsaved });
     return record;
   } catch (error) {
     const failure = failureToRecord(error, backups.node);
     const record: RunRecord = { ...recordFieldsOf(attempt), result: 'failed', failure };
-    // Don't record a failure if the user cancelled the backup.
-    if (spec.by === undefined || !signal.aborted) await backups.records.append(record);
+    // It is no failure if the user cancelled the backup, or if another node was quicker with the same increment.
+    const isCancelled = spec.by !== undefined && signal.aborted;
+    const isTaken = spec.open !== undefined && failure.reason === 'store-file-exists';
+    if (!isCancelled && !isTaken) await backups.records.append(record);
     onEvent({ event: 'failed', tookMs: tookMs(), failure });
     return record;
   }

@@ -21,8 +21,8 @@ import type { SnapshotStream } from '../../core/cluster/etcd/snapshot.ts';
  * changes, however large the database is. If an increment can't build on that backup, starts a new chain with an empty
  * increment. Later increments build on the empty one, and the next full snapshot makes them restorable.
  * @param previous the backup to build on, or a string that explains why there is none.
- * @param merge if set, marks the increment as merged, and bases it on `merge.since` instead of `previous`, provided
- * etcd still has all changes since that backup.
+ * @param options.earlier backups to build on instead of `previous`, in order of preference, provided that etcd still
+ * has all changes since.
  * @throws {Failure} `etcd-silent`; `snapshot-behind` if the member can't confirm that it has every write;
  * `database-out-of-reach` if its file can't be read.
  */
@@ -31,7 +31,7 @@ export async function openIncrementalBackupStream(
   node: string,
   previous: NamedBackup | string,
   signal: AbortSignal,
-  merge?: { readonly since: NamedBackup | undefined },
+  { earlier = [], isMerged = false }: { readonly earlier?: readonly NamedBackup[]; readonly isMerged?: boolean } = {},
 ): Promise<SnapshotStream> {
   const source = await describeSnapshotSource(endpoint, node);
   if (source.confirmedRevision === undefined) throw memberBehindFailure(node, source.unconfirmed);
@@ -47,9 +47,11 @@ export async function openIncrementalBackupStream(
       : 'etcd was restored, and is now another cluster';
   const newChainReason = typeof previous === 'string' ? previous : await whyCannotBuildOn(previous);
   let baseBackup = newChainReason === undefined && typeof previous !== 'string' ? previous : undefined;
-  // Merge only if etcd still has the history since both backups. Otherwise the merged increment would miss writes.
-  if (baseBackup !== undefined && merge?.since !== undefined && (await whyCannotBuildOn(merge.since)) === undefined) {
-    baseBackup = merge.since;
+  // Reach further back only if etcd still has the history since both backups. Otherwise writes would be missed.
+  for (const backup of baseBackup === undefined ? [] : earlier) {
+    if ((await whyCannotBuildOn(backup)) !== undefined) continue;
+    baseBackup = backup;
+    break;
   }
   const baseRevision = baseBackup?.manifest.revision ?? summary.revision;
   const { sizeBytes, bytes, keyIndex } = await createIncrementalBackupStream(database, baseRevision);
@@ -68,7 +70,7 @@ export async function openIncrementalBackupStream(
         increment: {
           from: baseRevision,
           ...(baseBackup === undefined ? { anew: newChainReason } : { after: toBackupReference(baseBackup) }),
-          ...(merge && { merged: true }),
+          ...(isMerged && { merged: true }),
         },
         ...fingerprint,
       },

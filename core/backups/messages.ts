@@ -80,6 +80,8 @@ export const backupEvent = v.variant('event', [
     storedBytes: nonNegativeInt,
     tookMs: v.number(),
     verifyMs: v.optional(v.number()),
+    /** Why the agent couldn't add the backup to the records on its own disk. */
+    whyUnrecorded: v.optional(v.string()),
   }),
   v.object({ event: v.literal('failed'), tookMs: v.number(), failure: failureRecord }),
   /** The backups that retention has deleted. Follows the outcome of a schedule's backup. */

@@ -205,11 +205,12 @@ const activeRun = v.object({
 });
 export type ActiveRun = v.InferOutput<typeof activeRun>;
 
-/** A full backup that a node is about to take, or is taking. */
+/** A backup that a node is about to take, or is taking. */
 const backupClaim = v.object({
   schedule: v.string(),
   /** Absent for a backup that replaces an outdated or broken one, as after a restore. */
   tick: v.optional(isoTimeString),
+  isIncrement: v.optional(v.boolean()),
   /** Set once the node has seen that no other node claims the backup. */
   isGranted: v.boolean(),
 });

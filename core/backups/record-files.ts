@@ -8,6 +8,7 @@ export const backupRecordFiles = [
   'history.json',
   'machine.json',
   'mounted.json',
+  'revisions',
   'runs.jsonl',
   'told.json',
   'undeployed',

@@ -184,7 +184,7 @@ export const jobs: Readonly<Record<string, Row>> = {
 
 /** These only read, report, or delete the agent's own temporary files. */
 export const harmlessJobs: readonly string[] = [
-  ['history', 'memory', 'page checks', 'known-good configuration'],
+  ['history', 'memory', 'revisions', 'page checks', 'known-good configuration'],
   ['former members', 'notifications', 'news of former members'],
   ['drill leftovers', 'fetched backups', 'opened snapshots'],
 ].flat();

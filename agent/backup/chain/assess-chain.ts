@@ -2,6 +2,7 @@
 import type { RunRecord } from '../../../core/backups/node-state.ts';
 import { isQuorumConfirmed, isSnapshotSuperseded } from '../../../core/data/snapshot/confirmed.ts';
 import { BackupChains, isEncryptedToRecipients, type ChainBreak } from '../../../core/data/snapshot/increment/chain.ts';
+import { maxMarkedMs } from '../../../core/data/snapshot/increment/marks.ts';
 import { parseBackupFileName, parseTimeFromName } from '../../../core/data/snapshot/store-names.ts';
 import type { StoredSnapshot } from '../retain.ts';
 
@@ -31,6 +32,11 @@ export interface BackupChainAssessment {
   readonly suspects: ReadonlyMap<StoredSnapshot, RunRecord>;
   /** The backup that the next increment builds on, or the reason why the increment must start a new chain. */
   readonly incrementBase: StoredSnapshot | string;
+  /**
+   * The increment that came just before a full `incrementBase`, if the next increment can build on it instead. Only
+   * then can the moments between those two be restored.
+   */
+  readonly incrementBeforeFull: StoredSnapshot | undefined;
   /** The newest merged increment, if the next merged increment can build on it. */
   readonly lastMerged: StoredSnapshot | undefined;
   /** The backups that no failed drill has cast doubt on. */
@@ -98,13 +104,20 @@ export function assessBackupChain({ stored, unusable, drills, recipients }: Back
     ({ manifest: { increment } }) => increment?.merged ?? increment?.anew !== undefined,
   );
   const lastMerged = baseOrReason(lastMergeOrStart?.manifest.increment?.merged === true ? lastMergeOrStart : undefined);
+  // Increments never build on a backup marked `extra`, so deleting such a backup can't break a chain.
+  const newestBackup = candidates.find(({ manifest }) => manifest.schedule?.extra !== true);
+  const lastIncrement = baseOrReason(candidates.find(({ manifest }) => manifest.increment !== undefined));
+  const isJustBeforeFull = (increment: StoredSnapshot) =>
+    increment !== newestBackup &&
+    Date.parse(newestBackup?.manifest.time ?? '') - Date.parse(increment.manifest.time) < maxMarkedMs;
   return {
     links,
     newestFull: candidates.find((entry) => entry.manifest.increment === undefined && !suspects.has(entry)),
     broken: firstBreak,
     suspects,
-    // Increments never build on a backup marked `extra`, so deleting such a backup can't break a chain.
-    incrementBase: baseOrReason(candidates.find(({ manifest }) => manifest.schedule?.extra !== true)),
+    incrementBase: baseOrReason(newestBackup),
+    incrementBeforeFull:
+      typeof lastIncrement !== 'string' && isJustBeforeFull(lastIncrement) ? lastIncrement : undefined,
     lastMerged: typeof lastMerged === 'string' ? undefined : lastMerged,
     trusted: stored.filter((entry) => !suspects.has(entry)),
     storedBytes: stored.reduce((sum, { sizeBytes }) => sum + sizeBytes, 0),

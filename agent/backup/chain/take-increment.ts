@@ -2,6 +2,8 @@ import type { RunRecord } from '../../../core/backups/node-state.ts';
 import type { ScheduleRecord } from '../../../core/backups/schedule.ts';
 import { messageOf } from '../../../core/base/errors/failure.ts';
 import { findSupersededIncrementals } from '../../../core/backups/retention/merged.ts';
+import type { SnapshotStream } from '../../../core/cluster/etcd/snapshot.ts';
+import type { NamedBackup } from '../../../core/data/snapshot/manifest.ts';
 import type { BackupService } from '../backup-service.ts';
 import { cleanUpAfterBackup } from '../clean-up.ts';
 import { fileInUseKey } from '../node-stores.ts';
@@ -42,20 +44,22 @@ export async function takeIncrementalBackup(
       cluster: backups.cluster(),
       schedule: { name, tick },
       open: async (endpoint, node, openSignal) => {
-        const { incrementBase, lastMerged, needsFull, storedBytes } = await backups.checks.check(schedule, openSignal);
+        const check = await backups.checks.check(schedule, openSignal);
+        const { incrementBase, incrementBeforeFull, lastMerged, needsFull, storedBytes } = check;
         plan.isHealthy = needsFull === undefined;
         plan.storedBytes = storedBytes;
         const lastMergedMs = Date.parse(lastMerged?.manifest.schedule?.tick ?? new Date(0).toISOString());
         plan.merges = schedule.incrementSeconds !== undefined && Date.parse(tick) - lastMergedMs >= mergeIntervalMs;
-        const stream = await backups.openIncrement(
-          endpoint,
-          node,
-          incrementBase,
-          openSignal,
-          plan.merges ? { since: lastMerged } : undefined,
+        const earlier = [plan.merges ? lastMerged : undefined, incrementBeforeFull].filter(
+          (base) => base !== undefined,
         );
+        const openedMs = Date.now();
+        const stream = await backups.openIncrement(endpoint, node, incrementBase, openSignal, {
+          earlier,
+          isMerged: plan.merges,
+        });
         plan.startsChain = stream.increment?.facts.increment?.anew !== undefined;
-        return stream;
+        return await withMarks(stream, { backups, stored: check.trusted, openedMs }, openSignal);
       },
     },
     signal,
@@ -81,6 +85,26 @@ export async function takeIncrementalBackup(
     );
   }
   return record;
+}
+
+/** Adds the times of an increment's revisions to its manifest. */
+async function withMarks(
+  stream: SnapshotStream,
+  {
+    backups,
+    stored,
+    openedMs,
+  }: { readonly backups: BackupService; readonly stored: readonly NamedBackup[]; readonly openedMs: number },
+  signal: AbortSignal,
+): Promise<SnapshotStream> {
+  const { increment } = stream;
+  const predecessor = stored.find(({ name }) => name === increment?.facts.increment?.after?.name);
+  if (increment?.facts.increment === undefined || predecessor === undefined) return stream;
+  const replacedIncrements = stored.slice(0, stored.indexOf(predecessor)).map(({ manifest }) => manifest);
+  const end = { revision: increment.summary.revision, timeMs: openedMs };
+  const marks = await backups.revisions.marksAfter(predecessor.manifest, end, replacedIncrements, signal);
+  const facts = { ...increment.facts, increment: { ...increment.facts.increment, marks } };
+  return { ...stream, increment: { ...increment, facts } };
 }
 
 /**

@@ -1,5 +1,5 @@
 /**
- * Keeps agents from starting the same full backup at once. Taking turns isn't enough: after a restore, all turns have
+ * Keeps agents from starting the same backup at once. Taking turns isn't enough: after a restore, all turns have
  * passed, and a busy agent may need longer to start than the next one waits. So an agent first publishes a claim, and
  * only then asks the others for theirs. Of two agents that can reach each other, at least one sees the other's claim.
  */
@@ -8,34 +8,44 @@ import type { PeerBackupState } from '../peer-states.ts';
 
 /** How often to ask whether a node that must yield to this one has withdrawn its claim. */
 const maxRounds = 5;
+/**
+ * An increment's claim ends by itself. A node that hangs must not hold up the others for long, because etcd soon
+ * compacts the changes.
+ */
+const incrementClaimMs = 60_000;
 
 export class BackupClaims {
   readonly #node: string;
-  readonly #claims = new Set<BackupClaim>();
+  /** When each claim was made. */
+  readonly #claims = new Map<BackupClaim, number>();
 
   constructor(node: string) {
     this.#node = node;
   }
 
   get all(): BackupClaim[] {
-    return [...this.#claims];
+    this.#forgetExpired();
+    return [...this.#claims.keys()];
   }
 
   /**
    * Claims a backup until the result is disposed. The caller must then check that the backup is still needed, because
-   * another agent may just have finished it.
+   * another agent may just have finished it. For an increment, it is cheaper to keep the claim after a success.
    * @returns undefined if another agent has the claim.
    */
   async claim(
-    { schedule, tick }: Pick<BackupClaim, 'schedule' | 'tick'>,
+    subject: Omit<BackupClaim, 'isGranted'>,
     fetchPeers: () => Promise<readonly PeerBackupState[]>,
   ): Promise<Disposable | undefined> {
-    const claim: BackupClaim = { schedule, tick, isGranted: false };
-    this.#claims.add(claim);
+    const claim: BackupClaim = { ...subject, isGranted: false };
+    const isSameBackup = ({ schedule, tick, isIncrement }: BackupClaim) =>
+      schedule === claim.schedule && tick === claim.tick && isIncrement === claim.isIncrement;
+    this.#forgetExpired();
+    this.#claims.set(claim, Date.now());
     try {
       for (let round = 0; round < maxRounds; round += 1) {
         const rivals = (await fetchPeers()).flatMap(({ node, state: { claims = [] } }) =>
-          claims.flatMap((other) => (other.schedule === schedule && other.tick === tick ? { node, ...other } : [])),
+          claims.flatMap((other) => (isSameBackup(other) ? { node, ...other } : [])),
         );
         if (rivals.length === 0) {
           claim.isGranted = true;
@@ -47,6 +57,12 @@ export class BackupClaims {
       return undefined;
     } finally {
       if (!claim.isGranted) this.#claims.delete(claim);
+    }
+  }
+
+  #forgetExpired(): void {
+    for (const [claim, sinceMs] of this.#claims) {
+      if (claim.isIncrement === true && Math.abs(Date.now() - sinceMs) > incrementClaimMs) this.#claims.delete(claim);
     }
   }
 }

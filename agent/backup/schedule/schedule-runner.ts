@@ -13,6 +13,7 @@ import type { StoredSnapshot } from '../retain.ts';
 import { runBackup } from '../run-backup.ts';
 import {
   nextSchedulerAction,
+  peerTakeoverDelayMs,
   type TaskAttempt,
   type LocalTaskState,
   type ScheduledTask,
@@ -231,10 +232,7 @@ export class ScheduleRunner {
   async #enqueueTask(job: Job, tickMs: number): Promise<void> {
     // Increments are small, so they skip the queue. If one waited behind a backup, etcd might compact its changes
     // meanwhile.
-    if (job.kind === 'increment') {
-      await this.#runTask(job, tickMs);
-      return;
-    }
+    if (job.kind === 'increment') return await this.#takeIncrement(job, tickMs);
     const isLeftToOthers = await this.#queue.run(async () => {
       job.signal.throwIfAborted();
       using claim = job.kind === 'backup' ? await this.#claimFullBackup(job.schedule, tickMs, job.signal) : undefined;
@@ -245,6 +243,22 @@ export class ScheduleRunner {
       return false;
     });
     if (isLeftToOthers) await this.#pause(Date.now() + claimRetryMs, job.signal);
+  }
+
+  /** Takes the tick's increment, unless another node has claimed it. */
+  async #takeIncrement({ schedule, task, signal }: Job, tickMs: number): Promise<void> {
+    const tick = new Date(tickMs).toISOString();
+    const fetchRivals = async () => (task.runsOnEachNode ? [] : await this.#backups.peers(signal));
+    const claim = await this.#backups.claims.claim({ schedule: schedule.name, tick, isIncrement: true }, fetchRivals);
+    if (claim !== undefined) {
+      using deadline = backupDeadline(schedule.name, 'increment', task.limitMs, signal);
+      const { result } = await takeIncrementalBackup(this.#backups, { schedule, tick }, deadline.signal);
+      // Keep the claim, for a node that looked at the store just before the increment appeared.
+      if (result === 'done') return;
+      claim[Symbol.dispose]();
+    }
+    const { next: nextTickMs = Infinity } = task.ticks.ticksAround(tickMs);
+    await this.#pause(Math.min(Date.now() + peerTakeoverDelayMs(nextTickMs - tickMs), nextTickMs), signal);
   }
 
   #taskOf(schedule: ScheduleRecord, kind: TaskKind): ScheduledTask {
@@ -286,10 +300,6 @@ export class ScheduleRunner {
     const tick = new Date(tickMs).toISOString();
     using deadline = backupDeadline(schedule.name, kind, task.limitMs, signal);
     if (kind === 'drill') return await this.#handlers.drill?.(schedule, tick, deadline.signal);
-    if (kind === 'increment') {
-      await takeIncrementalBackup(this.#backups, { schedule, tick }, deadline.signal);
-      return;
-    }
     const record = await this.#takeBackup(schedule, tick, deadline.signal);
     // Release the claim now, so that another node can retry a failed backup during the clean-up.
     claim?.[Symbol.dispose]();

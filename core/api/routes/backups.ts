@@ -19,6 +19,7 @@ import {
 } from '../../backups/messages.ts';
 import { backupState } from '../../backups/node-state.ts';
 import { memberDigest } from '../../base/protocol/inspection.ts';
+import { revisionSample } from '../../data/snapshot/increment/marks.ts';
 import { backupHistory } from '../../data/snapshot/lineage.ts';
 import { memberAgreement } from '../../data/snapshot/manifest.ts';
 import { defineEndpoint } from './endpoint.ts';
@@ -74,6 +75,14 @@ export const backupApi = {
     role: 'admin',
     body: v.object({ revision: memberDigest.entries.revision }),
     reply: memberDigest,
+  }),
+  /** When this node's member reached its recent revisions, for another agent's increment. */
+  revisions: defineEndpoint({
+    method: 'GET',
+    path: '/v1/backup/revisions',
+    role: 'admin',
+    query: { ageMs: countParam('age', { maxDigits: 9 }) },
+    reply: v.object({ nowMs: v.number(), samples: v.array(revisionSample) }),
   }),
   /** This etcd machine's files, for the recovery bundle of a control-plane node. */
   etcdMachine: defineEndpoint({

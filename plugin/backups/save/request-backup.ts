@@ -2,12 +2,13 @@ import type { BackupEvent } from '../../../core/backups/messages.ts';
 import type { StoreReference } from '../../../core/backups/store-messages.ts';
 import { backupApi } from '../../../core/api/routes/backups.ts';
 import type { AgentRequest, BodyOf } from '../../../core/api/routes/endpoint.ts';
-import type { Failure } from '../../../core/base/errors/failure.ts';
+import { advise, type Failure } from '../../../core/base/errors/failure.ts';
 import { failureFromRecord } from '../../../core/base/protocol/failure-record.ts';
 import { truncatedResponseFailure, parseJsonLines } from '../../../core/base/protocol/json-lines.ts';
 import type { BackupEncodingOptions } from '../../../core/backups/seal/seal.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
 import { openSession } from '../../connect/agent/connection.ts';
+import type { Terminal } from '../../report/terminal.ts';
 import type { NodeCall } from '../../transfer/download-to-node.ts';
 import { formatSaveHeading } from './save.ts';
 
@@ -92,4 +93,15 @@ export async function requestBackupWithProgress(
   }
   if (result === undefined) throw failure ?? truncatedResponseFailure('the backup', node.name);
   return result;
+}
+
+/** The backup is good, but the node's disk needs attention: an agent that restarts now forgets that backup. */
+export function warnIfUnrecorded(
+  terminal: Pick<Terminal, 'doubt'>,
+  { manifest, whyUnrecorded }: Pick<StoreSaveResult, 'manifest' | 'whyUnrecorded'>,
+): void {
+  if (whyUnrecorded === undefined) return;
+  terminal.doubt(
+    advise`the backup is in the store, but the agent on ${manifest.node} cannot record it: ${whyUnrecorded}; on that node, look at the disk: $ df -h`,
+  );
 }

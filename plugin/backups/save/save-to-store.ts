@@ -13,7 +13,7 @@ import { formatDuration, formatSize } from '../../report/units.ts';
 import { PrivateTempDirectory } from '../../snapshot-files/private-folder.ts';
 import { openStoreDirectly } from '../../stores/store-connections.ts';
 import type { NodeCall } from '../../transfer/download-to-node.ts';
-import { requestBackup } from './request-backup.ts';
+import { requestBackup, warnIfUnrecorded } from './request-backup.ts';
 import { saveFromUndamagedMember } from './from-undamaged-member.ts';
 import { uploadSnapshotToStore, loadSigningCredentials } from './upload-to-store.ts';
 import { saveSnapshot } from './save.ts';
@@ -25,6 +25,7 @@ type StoreSaveCommand = SaveCommand & StoreSaveTarget;
 
 interface SavedBackup extends NamedBackup {
   readonly storedBytes: number;
+  readonly whyUnrecorded?: string | undefined;
 }
 
 /** Saves straight from the node if it can reach the store, and otherwise through this machine. */
@@ -48,6 +49,7 @@ export async function saveToStore(command: StoreSaveCommand): Promise<ExitCode> 
   printSaved(context.terminal, command, { ...result, tookMs: performance.now() - startedMs });
   warnAboutSnapshotSource(context.terminal, result.manifest);
   warnIfSnapshotUnconfirmed(context.terminal, result.manifest);
+  warnIfUnrecorded(context.terminal, result);
   return exitCode.done;
 }
 

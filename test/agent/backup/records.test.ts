@@ -1,6 +1,6 @@
 /** @slow */
 import { beforeEach, expect, test } from '@jest/globals';
-import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { recentRuns, BackupRunHistory } from '../../../agent/backup/records.ts';
 import type { RunRecord } from '../../../core/backups/node-state.ts';
@@ -44,7 +44,7 @@ test("keeps a weekly schedule's run through thousands of hourly runs, in memory 
   const file = join(directory, 'backup/runs.jsonl');
   mkdirSync(join(directory, 'backup'));
   writeFileSync(file, `${JSON.stringify(run('weekly'))}\n${hourly.repeat(6_000)}`);
-  const records = new BackupRunHistory(directory);
+  const records = new BackupRunHistory(directory, () => undefined);
   await records.read();
   expect(records.all.map(shown).slice(0, 2)).toEqual(['weekly', 'hourly']);
   expect(records.all).toHaveLength(4_001);
@@ -55,12 +55,30 @@ test("keeps a weekly schedule's run through thousands of hourly runs, in memory 
   expect(lines[0]).toBe(JSON.stringify(run('weekly')));
 }, 30_000);
 
+test('names a full disk once, and writes the missed records when there is room again', async () => {
+  const file = join(directory, 'backup/runs.jsonl');
+  mkdirSync(join(directory, 'backup'));
+  symlinkSync('/dev/full', file);
+  const lines: string[] = [];
+  const records = new BackupRunHistory(directory, (line) => lines.push(line));
+  for (const schedule of ['first', 'second']) await records.append(run(schedule));
+  expect(lines).toEqual([`cannot record the backups on this node: the disk of ${directory}/backup is full`]);
+  expect([records.all.length, records.whyUnsaved]).toEqual([2, expect.stringContaining('is full')]);
+
+  rmSync(file);
+  await records.append(run('third'));
+  expect(records.whyUnsaved).toBeUndefined();
+  const restarted = new BackupRunHistory(directory, () => undefined);
+  await restarted.read();
+  expect(restarted.all.map(shown)).toEqual(['first', 'second', 'third']);
+});
+
 test('keeps the records of full backups through thousands of increments', async () => {
   const increment = { ...run('main'), kind: 'increment' };
   const lines = [run('main'), run('main'), ...Array.from({ length: 5_000 }, () => increment)];
   mkdirSync(join(directory, 'backup'));
   writeFileSync(join(directory, 'backup/runs.jsonl'), lines.map((line) => JSON.stringify(line)).join('\n'));
-  const records = new BackupRunHistory(directory);
+  const records = new BackupRunHistory(directory, () => undefined);
   await records.read();
   expect(records.all.filter(({ kind }) => kind === 'backup')).toHaveLength(2);
   expect(records.all).toHaveLength(502);
@@ -71,7 +89,7 @@ test('shortens the file even if the agent restarts often', async () => {
   const file = join(directory, 'backup/runs.jsonl');
   mkdirSync(join(directory, 'backup'));
   writeFileSync(file, `${JSON.stringify(increment)}\n`.repeat(5_000));
-  const records = new BackupRunHistory(directory);
+  const records = new BackupRunHistory(directory, () => undefined);
   await records.read();
   await records.append(increment);
   expect(readFileSync(file, 'utf8').split('\n').filter(Boolean)).toHaveLength(500);

@@ -27,7 +27,13 @@ export function backupTaker(folder: string) {
     const opened =
       before === undefined
         ? await openSnapshot(endpoint, 'n1', signal)
-        : await openIncrementalBackupStream(endpoint, 'n1', before, signal, merge);
+        : await openIncrementalBackupStream(
+            endpoint,
+            'n1',
+            before,
+            signal,
+            merge && { earlier: merge.since ? [merge.since] : [], isMerged: true },
+          );
     const name = join(folder, `link-${time.getTime()}`);
     await writeFile(name, opened.bytes);
     const [bytes, hash] = [await readFile(name), new SnapshotHasher()];
