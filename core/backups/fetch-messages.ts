@@ -7,6 +7,7 @@ import { failureRecord, keyListingSource } from '../base/protocol/messages.ts';
 import { operationId } from '../base/protocol/names.ts';
 import { fileGmac, nonNegativeInt, sha256 } from '../base/protocol/values.ts';
 import { changesLine, changesQuery } from '../data/snapshot/history/changes.ts';
+import { chainCut } from '../data/snapshot/increment/chain.ts';
 import { snapshotManifest } from '../data/snapshot/manifest.ts';
 import { storeReference, storedFileName } from './store-messages.ts';
 
@@ -44,6 +45,8 @@ const backupFields = {
 
 export const fetchRequest = v.object({
   ...backupFields,
+  /** Set if the chain ends within its last increment. */
+  cut: v.optional(chainCut),
   /** How many more copies of the database the command will need disk space for. */
   moreCopies: nonNegativeInt,
   /** Whether the command may ask for a compact copy later. */

@@ -14,7 +14,8 @@ import type { Progress } from '../report/progress.ts';
 import type { SnapshotSourceFlags } from '../snapshot-source/open-options.ts';
 import { findStoredSnapshot, tryGetClusterHistory } from '../stores/catalog/stored-snapshot.ts';
 import { createSignatureChecker } from '../stores/catalog/trust.ts';
-import { parseLatestSelector, parseSnapshotLocation } from '../stores/location.ts';
+import { parseSnapshotLocation } from '../stores/location.ts';
+import { splitMoment } from '../stores/parse-moment.ts';
 import { connectToStore, findStore, type ResolvedStore, type StoreContext } from '../stores/store-connections.ts';
 import { checkSnapshot } from '../transfer/checked-snapshot.ts';
 import type { NodeCall } from '../transfer/download-to-node.ts';
@@ -66,7 +67,7 @@ interface DrillCall extends Omit<NodeCall, 'signal'> {
 
 /** Resolves `latest` on this machine, so that a drill tests what a restore would choose, with the same doubts. */
 async function resolveName(store: ResolvedStore, name: string, storeContext: StoreContext): Promise<string> {
-  if (parseLatestSelector(name) === undefined) return name;
+  if (name !== 'latest') return name;
   const { terminal, signal } = storeContext.context;
   await using stores = await connectToStore(store, storeContext);
   const trust = await createSignatureChecker(storeContext);
@@ -162,6 +163,8 @@ export async function drillSnapshot(
   return location.kind !== 'stored' ||
     store === undefined ||
     isThirdPartyFormat(location.name) ||
+    // The node still fetches the chain, but this machine tells it which files, and where to cut.
+    splitMoment(location.name).moment !== undefined ||
     !canNodeReadStore(store, flags)
     ? await drillFromThisMachine()
     : await drillFromStore(store, await resolveName(store, location.name, storeContext), {

@@ -8,6 +8,8 @@ import { streamFileChunks } from '../../core/base/files/file-bytes.ts';
 import { isFolderAt } from '../../core/base/files/file-kind.ts';
 import { SizeAndSha256Hasher } from '../../core/backups/seal/seal.ts';
 import type { DecryptionKeys } from '../../core/backups/seal/unseal.ts';
+import { parseStoreUrl } from '../../core/backups/store/parse-store-url.ts';
+import { isUrl } from '../../core/backups/store/store-name.ts';
 import { readManifest, type SnapshotManifest } from '../../core/data/snapshot/manifest.ts';
 import { bundleSuffix, recoveryBundleFileName } from '../../core/data/snapshot/store-names.ts';
 import { hasLostManifest } from '../snapshot-source/choose/from-path.ts';
@@ -16,6 +18,7 @@ import { latestSnapshotOf } from '../stores/catalog/latest.ts';
 import { tryGetClusterHistory, readCatalog } from '../stores/catalog/stored-snapshot.ts';
 import { enforceMissingManifest, enforceSignatureVerdict, createSignatureChecker } from '../stores/catalog/trust.ts';
 import { parseSnapshotLocation, type SnapshotLocation } from '../stores/location.ts';
+import { splitMoment } from '../stores/parse-moment.ts';
 import { findStore, connectToStore, type StoreConnections, type StoreContext } from '../stores/store-connections.ts';
 import { splitEntry } from '../../core/backups/unpack/entry-name.ts';
 
@@ -66,7 +69,11 @@ export async function readBundleFiles(
 export function bundleRefFor(snapshotRef: string, store: string | undefined, hasBundle: boolean): string {
   const location = parseSnapshotLocation(snapshotRef, store);
   if (location.kind === 'file') return join(dirname(location.file), recoveryBundleFileName(basename(location.file)));
-  return hasBundle ? snapshotRef : snapshotRef.replace(/[^/]+$/, 'latest');
+  if (hasBundle) return snapshotRef;
+  // In a local folder, DIR/latest would name a file.
+  const folder = location.kind === 'stored' && location.storeLocation.kind === 'url' ? location.storeLocation.url : '';
+  const isInFolder = store === undefined && folder !== '' && !isUrl(folder);
+  return isInFolder ? `${parseStoreUrl(folder).url}/latest` : snapshotRef.replace(/[^/]+$/, 'latest');
 }
 
 /**
@@ -118,18 +125,21 @@ export async function streamRecoveryBundle(
 /** Finds a snapshot by its own name or by its bundle's name. `latest` is the newest verified snapshot with a bundle. */
 async function findSnapshotWithBundle(
   stores: StoreConnections,
-  { name }: Extract<SnapshotLocation, { kind: 'stored' }>,
+  location: Extract<SnapshotLocation, { kind: 'stored' }>,
   storeContext: StoreContext,
 ): Promise<StoredSnapshot> {
+  const { name, moment } = splitMoment(location.name);
   const { entries, failuresByNode } = await readCatalog(stores, storeContext.context.signal);
   const entriesWithBundle = entries.filter(
     ({ entry }) => entry.kind === 'snapshot' && entry.manifest.bundle !== undefined,
   );
   if (name === 'latest' && entriesWithBundle.length > 0) {
+    const { revision: maxRevision, timeMs: beforeMs } = { revision: Infinity, timeMs: Infinity, ...moment };
     return latestSnapshotOf(
       { entries: entries.filter(({ entry }) => entry.kind !== 'foreign'), failuresByNode },
       {
-        filter: ({ bundle }) => bundle !== undefined,
+        filter: ({ bundle, revision }) => bundle !== undefined && revision <= maxRevision,
+        beforeMs,
         cluster: await tryGetClusterHistory(storeContext),
         trust: await createSignatureChecker(storeContext),
         terminal: storeContext.context.terminal,

@@ -1,4 +1,5 @@
 /** Opens the files that the user names for a salvage. */
+import { existsSync } from 'node:fs';
 import { realpath } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
 import { advise, refusalFailure } from '../../core/base/errors/failure.ts';
@@ -11,18 +12,18 @@ import type { Progress } from '../report/progress.ts';
 import { findOnlyBackup } from '../snapshot-source/choose/from-path.ts';
 import type { DecryptionKeyFlags } from '../snapshot-source/flags.ts';
 import { loadDecryptionKeys } from '../snapshot-source/identities.ts';
-import { resolveLocalSnapshot } from '../snapshot-source/local-snapshot.ts';
+import { resolveLocalSnapshot, type LocalSnapshot } from '../snapshot-source/local-snapshot.ts';
 import { resolveSnapshotInput } from '../snapshot-files/find-input.ts';
 import { isLocked } from '../snapshot-files/live-database.ts';
 import { openNodeSnapshotStream } from '../snapshot-files/node-input.ts';
 import { needsUnpacking } from '../snapshot-files/open-input.ts';
 import { salvageProgressReporter } from '../snapshot-files/salvaged.ts';
 import { unpackSalvageFiles } from '../snapshot-files/unpack-salvage-files.ts';
-import { parseNodeLocation, parseSnapshotLocation } from '../stores/location.ts';
+import { hasPathSeparator, parseNodeLocation, parseSnapshotLocation } from '../stores/location.ts';
 import type { StoreContext } from '../stores/store-connections.ts';
 
 export interface SalvageContext extends StoreContext {
-  readonly flags: StoreContext['flags'] & DecryptionKeyFlags;
+  readonly flags: StoreContext['flags'] & DecryptionKeyFlags & { readonly store?: string };
   /** Owns every file and folder that is opened. */
   readonly resources: AsyncDisposableStack;
   readonly progress: Progress;
@@ -39,10 +40,8 @@ export async function openLocalSalvageFiles(source: string, salvageContext: Salv
       identities: await loadDecryptionKeys(flags.identity, context),
     });
   }
-  if (parseSnapshotLocation(source, undefined).kind === 'stored') {
-    const { file, title } = resources.use(
-      await resolveLocalSnapshot(source, { flags, storeContext: salvageContext, progress: salvageContext.progress }),
-    );
+  if (parseSnapshotLocation(source, storeFor(source, flags)).kind === 'stored') {
+    const { file, title } = await fetchSnapshot(source, salvageContext);
     return { name: title, database: resources.use(await openFile(file)), log: undefined };
   }
   const memberDirectory = await findMemberDirectory(source);
@@ -68,6 +67,18 @@ export async function openLocalSalvageFiles(source: string, salvageContext: Salv
   return resources.use(
     await openSalvageFiles({ name: source, snap: join(memberDirectory, 'snap'), wal: join(memberDirectory, 'wal') }),
   );
+}
+
+/** Provides a snapshot as a plain file, until the salvage ends. */
+export async function fetchSnapshot(snapshotRef: string, salvageContext: SalvageContext): Promise<LocalSnapshot> {
+  const { resources, progress } = salvageContext;
+  const flags = { ...salvageContext.flags, store: storeFor(snapshotRef, salvageContext.flags) };
+  return resources.use(await resolveLocalSnapshot(snapshotRef, { flags, storeContext: salvageContext, progress }));
+}
+
+/** One salvage may read both local files and backups, so `--store` doesn't apply to a path or a URL. */
+function storeFor(snapshotRef: string, { store }: SalvageContext['flags']): string | undefined {
+  return hasPathSeparator(snapshotRef) || existsSync(snapshotRef) ? undefined : store;
 }
 
 /** Finds the folder with `snap` and `wal`, above or below the given path. */

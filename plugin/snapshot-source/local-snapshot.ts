@@ -3,7 +3,7 @@ import type { StoreReference } from '../../core/backups/store-messages.ts';
 import { SnapshotHasher } from '../../core/data/database/checksum.ts';
 import { Failure, catchFailure, refusalFailure } from '../../core/base/errors/failure.ts';
 import type { DecryptionKeys } from '../../core/backups/seal/unseal.ts';
-import { buildMergedManifest } from '../../core/data/snapshot/increment/chain.ts';
+import { buildMergedManifest, type Cut } from '../../core/data/snapshot/increment/chain.ts';
 import { writeManifest, type SnapshotManifest } from '../../core/data/snapshot/manifest.ts';
 import { parseStoreUrl } from '../../core/backups/store/parse-store-url.ts';
 import { describeDeltasAfter, isNamedLikeSnapshot } from '../../core/backups/survey/names.ts';
@@ -30,12 +30,8 @@ import {
   isPlainSave,
   type SignatureVerdictsToReject,
 } from '../stores/catalog/trust.ts';
-import {
-  parseLatestSelector,
-  parseSnapshotLocation,
-  parseStoreLocation,
-  type StoreLocation,
-} from '../stores/location.ts';
+import { parseSnapshotLocation, parseStoreLocation, type StoreLocation } from '../stores/location.ts';
+import { splitMoment, type RequestedMoment } from '../stores/parse-moment.ts';
 import { reportDamageToAgents } from '../stores/report-damage.ts';
 import { reportKeyUse } from '../stores/report-key-use.ts';
 import { findStore, connectToStore, type StoreContext, type StoreConnections } from '../stores/store-connections.ts';
@@ -162,13 +158,14 @@ export async function findTrustedBackup(
     allowsForeign: flags.allowUnsigned,
     deadNodes: flags.dead,
   };
+  const requested = splitMoment(location.name);
+  const isLatest = requested.name === 'latest';
   const storedSnapshot = await catchFailure(
     findStoredSnapshot(stores, location.name, { cluster: getCluster, trust, terminal, signal, ...latestOptions }),
   );
   if (storedSnapshot instanceof Failure) {
-    const latestSelector =
-      storedSnapshot.reason === 'no-verified-snapshot' ? parseLatestSelector(location.name) : undefined;
-    const download = latestSelector && (await findLatestForeign(stores, latestSelector.beforeMs, { flags, signal }));
+    const mayBeForeign = isLatest && storedSnapshot.reason === 'no-verified-snapshot';
+    const download = mayBeForeign ? await findLatestForeign(stores, requested.moment, { flags, signal }) : undefined;
     if (download === undefined) throw storedSnapshot;
     return toForeignBackup(download);
   }
@@ -186,7 +183,7 @@ export async function findTrustedBackup(
     terminal,
   });
   const fullManifest = links[0]?.manifest ?? manifest;
-  if (options.isForRestore === true && parseLatestSelector(location.name)) assertNotDisputed(name, fullManifest);
+  if (options.isForRestore === true && isLatest) assertNotDisputed(name, fullManifest);
   doubtIfDisputed(terminal, fullManifest);
   // Prompt before fetching, because the store's connection would time out while the user looks for the key.
   if (typeof identities === 'function' && (manifest.stored?.encryptTo ?? []).length > 0) await identities();
@@ -227,15 +224,22 @@ export async function downloadSnapshot(
   if ('download' in backup) {
     return await withOpenOptions({ ...options, identities: backup.identities }, backup.download);
   }
-  const { store, name, manifest, verdict, identities } = backup;
+  const { store, name, manifest, verdict, identities, cut, moment } = backup;
   const { storeContext, progress } = options;
   const { signal, terminal } = storeContext.context;
   progress.state(fetchingText(backup));
   try {
     if (backup.links !== undefined && manifest !== undefined) {
-      const merged = await mergeChain(backup.links, { manifest, title: name, identities, progress, signal });
+      const merged = await mergeChain(backup.links, {
+        manifest,
+        cut,
+        title: moment?.snapshot ?? name,
+        identities,
+        progress,
+        signal,
+      });
       await backup.onOpened();
-      return { ...merged, verdict };
+      return { ...merged, verdict, moment };
     }
     const bytes = store.read(name, signal);
     const plainSnapshot = await unpackSnapshotStream({
@@ -248,7 +252,7 @@ export async function downloadSnapshot(
       title: name,
     });
     await backup.onOpened();
-    return { ...plainSnapshot, storedAt: backup.storedAt, verdict };
+    return { ...plainSnapshot, storedAt: backup.storedAt, verdict, moment };
   } catch (error) {
     throw await backup.explain(error);
   }
@@ -275,10 +279,11 @@ async function mergeChain(
   links: readonly StoredBackupChainFile[],
   options: Pick<InputOptions, 'identities' | 'progress' | 'signal'> & {
     readonly manifest: SnapshotManifest;
+    readonly cut: Cut | undefined;
     readonly title: string;
   },
 ): Promise<LocalSnapshot> {
-  const { manifest, title, progress } = options;
+  const { manifest, cut, title, progress } = options;
   const totalBytes = links.reduce((sum, link) => sum + link.manifest.sizeBytes, 0);
   await using cleanup = new AsyncDisposableStack();
   // Require disk space for both the chain's files and the merged snapshot.
@@ -289,6 +294,7 @@ async function mergeChain(
   const mergedChunks = mergeBackupChain(links, {
     ...options,
     hash: hasher,
+    untilRevision: cut?.revision,
     folder: folder.path,
     read: ({ store, name }) => store.read(name, options.signal),
     onFetched: (doneBytes) => progress.bytes(doneBytes, totalBytes),
@@ -300,7 +306,7 @@ async function mergeChain(
   }
   await partFile.commit({ replace: false });
   const hashes = hasher.finish();
-  await writeManifest(file, buildMergedManifest(manifest, hashes));
+  await writeManifest(file, buildMergedManifest(manifest, hashes, cut));
   const resources = cleanup.move();
   return { file, title, hashes, timestampFile: file, [Symbol.asyncDispose]: () => resources.disposeAsync() };
 }
@@ -316,7 +322,7 @@ type Download = (openOptions: SnapshotOpenOptions) => Promise<LocalSnapshot>;
  */
 export async function findLatestForeign(
   stores: StoreConnections,
-  beforeMs: number | undefined,
+  moment: RequestedMoment | undefined,
   { flags, signal }: Pick<SnapshotOpenOptions, 'flags' | 'signal'>,
 ): Promise<Download | undefined> {
   const catalog = await readCatalog(stores, signal);
@@ -325,7 +331,7 @@ export async function findLatestForeign(
   const url = parseStoreUrl(firstStore.url);
   const manifests = catalog.entries.flatMap(({ entry }) => (entry.kind === 'snapshot' ? entry.manifest : []));
   if (url.kind === 'file' && manifests.length > 0 && manifests.every(isPlainSave)) {
-    return (openOptions) => openFolder(url.directory, openOptions, beforeMs);
+    return (openOptions) => openFolder(url.directory, openOptions, moment);
   }
   if (catalog.entries.some(isOwnEntry)) return undefined;
   const { files, warnings } = await listForeignFiles({ ...catalog, all: stores.all }, signal);
@@ -342,7 +348,7 @@ export async function findLatestForeign(
     openOptions.remark(
       `the files in ${firstStore.url} have no manifests: nothing shows their origin or whether they were changed`,
     );
-    if (url.kind === 'file') return await openFolder(url.directory, openOptions, beforeMs);
+    if (url.kind === 'file') return await openFolder(url.directory, openOptions, moment);
     warnings.forEach(openOptions.doubtChoice);
     for (const [node, { what }] of catalog.failuresByNode) {
       openOptions[flags.dead?.includes(node) === true ? 'remark' : 'doubtChoice'](
@@ -353,7 +359,7 @@ export async function findLatestForeign(
       await surveyFiles(files, openOptions),
       {
         title: firstStore.url,
-        beforeMs,
+        moment,
         open: (file, entry) =>
           fetchForeignBackup(
             { ...file, title: file.metadata.path, storedAt: file.metadata.modifiedAt },

@@ -1,6 +1,7 @@
 /** The options and the result that all ways of opening a snapshot share. */
 import type { SnapshotVerificationResult } from '../../core/data/snapshot/verify.ts';
 import type { InputOptions } from '../snapshot-files/open-input.ts';
+import type { ResolvedMoment } from '../stores/catalog/catalog.ts';
 import { doubtChoiceOf, type DoubtOptions } from '../stores/catalog/doubts.ts';
 import type { SignatureVerdict, SignatureVerdictsToReject } from '../stores/catalog/trust.ts';
 import type { StoreContext } from '../stores/store-connections.ts';
@@ -9,6 +10,8 @@ import type { Caveats, PlainSnapshot } from '../snapshot-files/unpack.ts';
 export interface LocalSnapshot extends PlainSnapshot {
   /** The verdict on the manifest's signature; undefined if there is no manifest or it wasn't checked. */
   readonly verdict?: SignatureVerdict['verdict'] | undefined;
+  /** Set if the user asked for a moment. */
+  readonly moment?: ResolvedMoment | undefined;
   /** Set if the snapshot was already verified while choosing among several backups. */
   readonly verification?: SnapshotVerificationResult;
   /**
@@ -19,7 +22,7 @@ export interface LocalSnapshot extends PlainSnapshot {
 }
 
 export interface SnapshotSourceFlags {
-  readonly store?: string;
+  readonly store?: string | undefined;
   readonly identity?: readonly string[];
   /** Also accept snapshots that this installation hasn't signed. */
   readonly allowUnsigned?: boolean;

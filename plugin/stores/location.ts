@@ -4,8 +4,8 @@ import { basename, dirname, isAbsolute, posix, sep } from 'node:path';
 import { advise, wrongUsageFailure, type Failure } from '../../core/base/errors/failure.ts';
 import { parseBackupFileName } from '../../core/data/snapshot/store-names.ts';
 import { isUrl, validateStoreName } from '../../core/backups/store/store-name.ts';
-import { parseDuration } from '../../core/base/time/time-flag.ts';
 import { splitEntry } from '../../core/backups/unpack/entry-name.ts';
+import { splitMoment } from './parse-moment.ts';
 
 /**
  * A store, given by name or URL. If none was given, it is the `only` one that is defined, or whichever is `holding` the
@@ -87,18 +87,20 @@ export function parseSnapshotLocation(argument: string, store: string | undefine
     return { kind: 'stored', storeLocation: { kind: 'url', url }, name: validateSnapshotName(name) };
   }
   // `latest` always refers to the store. For a local file with that name, the user must write ./latest.
-  if (snapshotRef === 'latest' || parseLatestSelector(snapshotRef) !== undefined) {
+  if (splitMoment(snapshotRef).name === 'latest') {
     return { kind: 'stored', storeLocation: { kind: 'only' }, name: snapshotRef };
   }
-  const backupKind = parseBackupFileName(basename(snapshotRef))?.kind;
-  if (backupKind !== undefined && !hasPathSeparator(snapshotRef) && !existsSync(snapshotRef)) {
-    return { kind: 'stored', storeLocation: { kind: 'holding', backupName: snapshotRef }, name: snapshotRef };
+  const fileName = basename(snapshotRef);
+  const { name, moment } = existsSync(snapshotRef) ? { name: fileName, moment: undefined } : splitMoment(fileName);
+  const backupKind = parseBackupFileName(name)?.kind;
+  if (backupKind !== undefined && !hasPathSeparator(snapshotRef) && !existsSync(name)) {
+    return { kind: 'stored', storeLocation: { kind: 'holding', backupName: name }, name: snapshotRef };
   }
-  // An increment is of no use without the earlier backups beside it, so read its folder as a store.
-  if (backupKind === 'inc') {
+  // An increment or a moment is of no use without the other backups in its folder, so read that folder as a store.
+  if (backupKind === 'inc' || moment !== undefined) {
     const folder = dirname(snapshotRef);
     const url = isAbsolute(folder) || folder.startsWith('.') ? folder : `./${folder}`;
-    return { kind: 'stored', storeLocation: { kind: 'url', url }, name: basename(snapshotRef) };
+    return { kind: 'stored', storeLocation: { kind: 'url', url }, name: fileName };
   }
   return { kind: 'file', file: snapshotRef };
 }
@@ -109,26 +111,9 @@ export function parseNodeLocation(snapshotRef: string): NodeLocation | undefined
   return node === undefined || path === undefined ? undefined : { kind: 'node', node, path };
 }
 
-/**
- * Parses `latest` or `latest@TIME`, where TIME is an RFC 3339 time or a duration ago.
- * @returns undefined for any other name.
- * @throws {Failure} `bad-time`, exit code 2.
- */
-export function parseLatestSelector(name: string): { readonly beforeMs?: number } | undefined {
-  if (name === 'latest') return {};
-  const [, text] = /^latest@(.*)$/.exec(name) ?? [];
-  if (text === undefined) return undefined;
-  const isTime = /^\d{4}-\d\d-\d\dT\d\d:\d\d(:\d\d(\.\d+)?)?(Z|[+-]\d\d:\d\d)$/.test(text);
-  const beforeMs = isTime ? Date.parse(text) : Date.now() - (parseDuration(text) ?? NaN) * 1000;
-  if (!Number.isNaN(beforeMs)) return { beforeMs };
-  throw wrongUsageFailure({
-    reason: 'bad-time',
-    what: `${JSON.stringify(text)} is not a time`,
-    next: 'give a time such as latest@2026-11-21T10:15Z, or an age such as latest@2h',
-  });
-}
-
 function validateSnapshotName(name: string): string {
+  // Report a mistyped time now, before anything connects.
+  splitMoment(name);
   if (name !== '' && !name.startsWith('.') && !name.endsWith('.json')) return name;
   throw badSnapshotNameFailure(name, 'use a snapshot name from snapshot list, or latest');
 }

@@ -36,6 +36,7 @@ export interface HeldSnapshot {
 export interface CheckedSnapshot extends HeldSnapshot, AsyncDisposable {
   /** See `LocalSnapshot`. */
   readonly warnings: readonly string[];
+  readonly moment?: LocalSnapshot['moment'];
   /**
    * Has the holder make a copy without history and free pages. Returns the snapshot itself without `mayCompact`, or if
    * a copy isn't worthwhile or can't be made.
@@ -97,9 +98,11 @@ export async function checkSnapshot(snapshotRef: string, options: Options): Prom
       return snapshot;
     }
   });
-  const warnings = (nodeCopy === undefined ? (await getLocalSnapshot()).warnings : undefined) ?? [];
+  const localSnapshot = nodeCopy === undefined ? await getLocalSnapshot() : undefined;
+  const warnings = localSnapshot?.warnings ?? [];
+  const moment = storedSnapshot && 'manifest' in storedSnapshot ? storedSnapshot.moment : localSnapshot?.moment;
   cleanupOnError.move();
-  return { ...snapshot, warnings, compact, [Symbol.asyncDispose]: () => resources.disposeAsync() };
+  return { ...snapshot, warnings, moment, compact, [Symbol.asyncDispose]: () => resources.disposeAsync() };
 }
 
 /** Checks a snapshot on this machine, and prepares to compact it. */

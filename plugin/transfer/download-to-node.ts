@@ -130,7 +130,7 @@ export async function downloadBackupToNode(
   backup: TrustedBackup & { readonly manifest: SnapshotManifest; readonly reference: StoreReference },
   options: NodeCall & Pick<FetchRequest, 'moreCopies' | 'mayCompact'>,
 ): Promise<BackupOnNode> {
-  const { name, manifest, reference: store, identities } = backup;
+  const { name, manifest, reference: store, identities, cut } = backup;
   const { connection, node, moreCopies, mayCompact, progress } = options;
   using cleanup = new DisposableStack();
   const session = cleanup.use(await openSession(connection, node, options.signal));
@@ -149,7 +149,7 @@ export async function downloadBackupToNode(
   };
   let currentStage: keyof typeof progressTexts = 'fetch';
   progress.state(progressTexts[currentStage]);
-  const body: BodyOf<typeof fetchApi.fetch> = { store, links: filesWithKeys, manifest, moreCopies, mayCompact };
+  const body: BodyOf<typeof fetchApi.fetch> = { store, links: filesWithKeys, manifest, cut, moreCopies, mayCompact };
   const { bytes } = await session.stream(fetchApi.fetch.request({ body }), signal);
   const events = parseJsonLines(bytes, fetchApi.fetch.lines, { what: "the agent's reply", node: node.name });
   // Iterate manually: leaving a for-await loop would end the request, and the node would delete the backup.
@@ -161,10 +161,16 @@ export async function downloadBackupToNode(
       throw event.file === undefined ? failure : new UnreadableChainFileFailure(event.file, failure);
     }
     if (event.event === 'ready') {
+      // An agent that doesn't know the field would ignore it, and restore the writes that the user wants to lose.
+      if (cut !== undefined && event.facts.revision !== cut.revision) {
+        const what = `the agent has joined the chain up to revision ${event.facts.revision} instead of ${cut.revision}`;
+        throw new Failure({ reason: 'snapshot-behind', what, node: node.name });
+      }
       await backup.onOpened();
       const facts = {
         ...event.facts,
-        manifest: filesWithKeys.length > 1 ? buildMergedManifest(manifest, event.facts) : manifest,
+        file: backup.moment?.snapshot ?? event.facts.file,
+        manifest: filesWithKeys.length > 1 ? buildMergedManifest(manifest, event.facts, cut) : manifest,
       };
       const resources = cleanup.move();
       const { id: fetchedId, isWorthCompacting } = event;

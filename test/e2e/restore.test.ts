@@ -2,8 +2,11 @@ import { describe, expect, test, beforeEach } from '@jest/globals';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { generateIdentity, identityToRecipient } from 'age-encryption';
 import { keepPolling, pollUntil } from '../../core/base/time/poll.ts';
+import type { ResolvedMoment } from '../../plugin/stores/catalog/catalog.ts';
 import { testAll } from '../support/local/tier.ts';
+import { eventually } from '../support/local/until.ts';
 import { untilEtcd } from './injuries.ts';
 import {
   before,
@@ -248,6 +251,40 @@ describe('restore', () => {
         /cannot ask for confirmation: no terminal/,
       );
       expect(await restoring.etcdPids()).toEqual(pids);
+      await restoring.expectWell();
+    },
+    caseMs,
+  );
+
+  testAll(
+    'goes back to a second between two increments',
+    async () => {
+      const plugin = async (line: string) => done(await stage.plugin(line.split(' ')));
+      const create = (name: string) => stage.kubectl('-n', before, 'create', 'configmap', name);
+      const fromStore = '--store moments --identity moments.txt';
+      writeFileSync(join(stage.work, 'moments.txt'), await generateIdentity(), { mode: 0o600 });
+      const recipient = await identityToRecipient(readFileSync(join(stage.work, 'moments.txt'), 'utf8'));
+      await plugin(`store add moments node:///var/backups/moments --encrypt-to ${recipient}`);
+      await plugin('schedule set moments --store moments --every 1d --increments 10s');
+      await plugin('schedule run moments');
+      await sleep(2_000);
+      await create('wanted');
+      await sleep(1_000);
+      const moment = new Date().toISOString();
+      await sleep(1_000);
+      await create('mistake');
+      await stage.kubectl('-n', before, 'delete', 'configmap', 'wanted');
+      await eventually(() => plugin(`snapshot get latest configmap/mistake -n ${before} ${fromStore}`));
+
+      const undeleted = await plugin(`undelete configmap/wanted -n ${before} --at ${moment} ${fromStore} --dry-run`);
+      const ran = await plugin(`restore latest@${moment} ${fromStore} ${consent.join(' ')} -o json`);
+      const { moment: used } = JSON.parse(ran.stdout) as { moment: ResolvedMoment };
+      expect(used).toMatchObject({ snapshot: expect.stringMatching(/\.inc\.zst\.age@r\d+$/), olderBy: null });
+      expect(undeleted.stderr).toContain(`Using configmaps/wanted as of revision ${used.revision}`);
+      const names = await stage.kubectl('-n', before, 'get', 'configmaps', '-o', 'name');
+      expect([names.includes('wanted'), names.includes('mistake')]).toEqual([true, false]);
+      say('to a second', ran);
+      await plugin('schedule remove moments');
       await restoring.expectWell();
     },
     caseMs,

@@ -4,6 +4,7 @@ import { messageOf } from '../../../core/base/errors/failure.ts';
 import { findSupersededIncrementals } from '../../../core/backups/retention/merged.ts';
 import type { SnapshotStream } from '../../../core/cluster/etcd/snapshot.ts';
 import type { NamedBackup } from '../../../core/data/snapshot/manifest.ts';
+import { scaledDelayMs } from '../../../core/base/time/time-scale.ts';
 import type { BackupService } from '../backup-service.ts';
 import { cleanUpAfterBackup } from '../clean-up.ts';
 import { fileInUseKey } from '../node-stores.ts';
@@ -14,7 +15,7 @@ import { runBackup } from '../run-backup.ts';
  * Interval between merged increments. A merge reads the changes from etcd again, and etcd keeps at least five minutes
  * of history.
  */
-const mergeIntervalMs = 4 * 60_000;
+const mergeIntervalMs = scaledDelayMs(4 * 60_000);
 /**
  * How long to wait before running retention again if the store stays over its size limit. Retention is expensive,
  * because it verifies every signature.

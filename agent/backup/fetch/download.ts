@@ -32,7 +32,7 @@ export function uncompressedSizeOf(links: readonly BackupFileWithKey[]): number 
  * @throws {Failure} an `UnreadableChainFileFailure`, or the store's error.
  */
 export async function downloadBackup(
-  request: Pick<FetchRequest, 'store' | 'links' | 'manifest'>,
+  request: Pick<FetchRequest, 'store' | 'links' | 'manifest' | 'cut'>,
   { backups, folder, emit, signal }: DownloadContext,
 ): Promise<{ readonly file: string; readonly hashes: FileHashes; readonly gmac: FileGmac }> {
   const { links, manifest } = request;
@@ -63,6 +63,7 @@ export async function downloadBackup(
       read,
       folder,
       hash: hasher,
+      untilRevision: request.cut?.revision,
       onFetched: progressReporterFor('fetch'),
     });
     await write(plaintext, 'join');

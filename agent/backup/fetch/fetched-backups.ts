@@ -86,7 +86,7 @@ export class FetchedBackupCache {
       keys,
       signal,
       title: (links.at(-1) ?? links[0]).name,
-      manifest: isChain ? buildMergedManifest(request.manifest, hashes) : request.manifest,
+      manifest: isChain ? buildMergedManifest(request.manifest, hashes, request.cut) : request.manifest,
       onRevision: compactor && ((revision) => compactor.add(revision)),
       onProgress: (doneBytes, totalBytes) => emit({ event: 'progress', part: 'verify', doneBytes, totalBytes }),
     });

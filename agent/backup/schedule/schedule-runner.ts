@@ -232,7 +232,10 @@ export class ScheduleRunner {
   async #enqueueTask(job: Job, tickMs: number): Promise<void> {
     // Increments are small, so they skip the queue. If one waited behind a backup, etcd might compact its changes
     // meanwhile.
-    if (job.kind === 'increment') return await this.#takeIncrement(job, tickMs);
+    if (job.kind === 'increment') {
+      await this.#takeIncrement(job, tickMs);
+      return;
+    }
     const isLeftToOthers = await this.#queue.run(async () => {
       job.signal.throwIfAborted();
       using claim = job.kind === 'backup' ? await this.#claimFullBackup(job.schedule, tickMs, job.signal) : undefined;

@@ -7,7 +7,11 @@ import { openDatabase } from '../../data/database/open-database.ts';
 import { inMemorySource, openFile } from '../../base/files/source.ts';
 import { freeAfterLastSlice } from '../../base/protocol/block-buffers.ts';
 import { decryptAndDecompress, type DecryptionKeys, type FileKey } from '../seal/unseal.ts';
-import { skipIncrementalHeader, mergeSnapshotAndIncrementals } from '../../data/snapshot/increment/join.ts';
+import {
+  skipIncrementalHeader,
+  mergeSnapshotAndIncrementals,
+  type MergeOptions,
+} from '../../data/snapshot/increment/join.ts';
 import type { SnapshotManifest, NamedBackup } from '../../data/snapshot/manifest.ts';
 import { chainReadFailure } from './unreadable-link.ts';
 
@@ -33,14 +37,13 @@ export const maxParallelFetches = 8;
  */
 export async function* mergeBackupChain<Link extends ChainLink>(
   links: readonly Link[],
-  options: DecodeOptions & {
-    readonly read: (link: Link) => AsyncIterable<Buffer>;
-    readonly folder: string;
-    /** Receives every byte of the joined snapshot. */
-    readonly hash?: SnapshotHasher;
-    /** Called with the number of bytes fetched so far, counted after decryption and decompression. */
-    readonly onFetched: (doneBytes: number) => void;
-  },
+  options: DecodeOptions &
+    MergeOptions & {
+      readonly read: (link: Link) => AsyncIterable<Buffer>;
+      readonly folder: string;
+      /** Called with the number of bytes fetched so far, counted after decryption and decompression. */
+      readonly onFetched: (doneBytes: number) => void;
+    },
 ): AsyncGenerator<Buffer, void, undefined> {
   const files = links.map((_, index) => join(options.folder, `link-${index}`));
   await using cleanup = new AsyncDisposableStack();
@@ -73,7 +76,7 @@ export async function* mergeBackupChain<Link extends ChainLink>(
   await Promise.allSettled(workers);
   await Promise.all(workers);
   const [fullSnapshot = '', ...increments] = files;
-  await using mergedStream = await mergeSnapshotAndIncrementals([fullSnapshot, ...increments], options.hash);
+  await using mergedStream = await mergeSnapshotAndIncrementals([fullSnapshot, ...increments], options);
   for await (const chunk of mergedStream.bytes) {
     options.signal.throwIfAborted();
     yield chunk;

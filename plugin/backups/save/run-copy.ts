@@ -206,7 +206,10 @@ async function resolveSource(
     terminal,
     signal,
   });
-  const { name, manifest } = storedSnapshot;
+  const { name, manifest, cut } = storedSnapshot;
+  if (cut !== undefined) {
+    terminal.note(`The copy has all of ${name}. To use that moment there, give ${name}@r${cut.revision}`);
+  }
   if (manifest === undefined) throw missingManifestFailure(name);
   enforceSnapshotSignature(name, manifest, { trust: signatureChecker, rejectedVerdicts: [], terminal });
   const chain = storedSnapshot.links?.filter((link) => link.name !== name) ?? [];

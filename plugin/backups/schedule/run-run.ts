@@ -17,7 +17,7 @@ import type { CommandInput } from '../../connect/context.ts';
 import { formatNames, printResult, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { formatDuration, formatSize } from '../../report/units.ts';
-import { requestBackupWithProgress } from '../save/request-backup.ts';
+import { requestBackupWithProgress, warnIfUnrecorded } from '../save/request-backup.ts';
 import { saveFromUndamagedMember } from '../save/from-undamaged-member.ts';
 import { warnIfSnapshotUnconfirmed } from '../save/unconfirmed.ts';
 
@@ -82,6 +82,7 @@ export async function runScheduledBackupNow({
     );
   }
   warnIfSnapshotUnconfirmed(terminal, manifest);
+  warnIfUnrecorded(terminal, result);
   return exitCode.done;
 }
 

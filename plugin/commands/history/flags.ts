@@ -34,6 +34,7 @@ export type HistoryFlags = CommandFlags<typeof historyFlags>;
 export const undeleteFlags = {
   '-n, --namespace <name>': 'Namespace of the object; default: default',
   '--revision <number>': 'Use the state at this revision, which "history" shows',
+  '--at <time>': 'Use the state at this time, as in latest@TIME: 18:52:10, or an age such as 2h',
   '--overwrite': 'Also overwrite existing objects',
   '--different-cluster <name>': 'Allow objects from this other cluster',
   ...toNamespaceFlag,

@@ -1,5 +1,5 @@
 import type { Message } from '../../../core/base/errors/advice.ts';
-import { advise, Failure, type ExitCode } from '../../../core/base/errors/failure.ts';
+import { advise, Failure, wrongUsage, type ExitCode } from '../../../core/base/errors/failure.ts';
 import { defaultPrefix, parseObjectKey } from '../../../core/data/kubernetes/key-name.ts';
 import { once } from '../../../core/base/async/once.ts';
 import { quotedCommand } from '../../../core/base/text/shell.ts';
@@ -23,6 +23,8 @@ import { restoreAllObjects, withFailureAsResult } from '../../objects/run-put-ba
 import type { UndeleteFlags } from './flags.ts';
 import { findObjectKeyInTimeline } from '../../objects/history/named-object.ts';
 import { HistoricalKeyReader, decryptedValue } from '../../objects/history/past-keys.ts';
+import { findRevisionAtTime } from '../../objects/history/revision-at-time.ts';
+import { parseMoment } from '../../stores/parse-moment.ts';
 import { HistorySearch } from '../../objects/history/search.ts';
 import { formatSearchedSources, keyVersionSourceTitle, changeTimeText } from '../../objects/history/versions.ts';
 import type { KeyHistoryTimeline } from '../../objects/history/timeline.ts';
@@ -37,8 +39,7 @@ export async function runUndelete(input: Options): Promise<ExitCode> {
 
 async function undelete(options: Options): Promise<ExitCode> {
   const { flags, context, resource, name } = options;
-  const requestedRevision = parseRevisionFlag(flags.revision);
-  const sinceMs = Date.now() - parseDurationFlag('--since', flags.since) * 1000;
+  const { sinceMs, requestedRevision } = await readTimeFlags(options);
   const identifier = { alias: resource, name, namespace: flags.namespace, prefix: flags.etcdPrefix };
 
   const undeletion = { identifier, requestedRevision };
@@ -105,6 +106,23 @@ async function undelete(options: Options): Promise<ExitCode> {
     why: `no backup or etcd log has all changes up to the deletion, so objects or changes from around ${timeText} or later may be missing`,
     next: advise`compare the result with what you expect; if another store has later backups, add --store STORE`,
   });
+}
+
+/** How far back to search, and the revision that the user has chosen, if any. */
+async function readTimeFlags(options: Options) {
+  const { at, revision, since, store } = options.flags;
+  const sinceMs = Date.now() - parseDurationFlag('--since', since) * 1000;
+  if (at === undefined) return { sinceMs, requestedRevision: parseRevisionFlag(revision) };
+  if (revision !== undefined) {
+    throw wrongUsage('give either --at or --revision', advise`$ kubectl etcd undelete --help`);
+  }
+  const text = at.replace(/^latest@/, '');
+  const moment = parseMoment(text);
+  if ('revision' in moment) return { sinceMs, requestedRevision: moment.revision };
+  return {
+    sinceMs: Math.min(sinceMs, moment.timeMs),
+    requestedRevision: await findRevisionAtTime(text, store, options),
+  };
 }
 
 /** Warns about objects deleted shortly before their namespace, as `kubectl delete -f` and `helm uninstall` do. */

@@ -13,7 +13,7 @@ import {
 
 export const rebuildFlags = {
   '--snapshot <store-or-file>': {
-    text: 'URL or file of the snapshot; or a store, to use its newest one',
+    text: 'URL or file of the snapshot; a store, to use its newest one; or STORE/latest@TIME',
     aliases: ['--from'],
     field: 'from',
   },

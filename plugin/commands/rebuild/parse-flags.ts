@@ -4,7 +4,8 @@ import { wrongUsageFailure } from '../../../core/base/errors/failure.ts';
 import { bundleSuffix, parseBackupFileName } from '../../../core/data/snapshot/store-names.ts';
 import { isUrl, storeNamePattern } from '../../../core/backups/store/store-name.ts';
 import { splitEntry } from '../../../core/backups/unpack/entry-name.ts';
-import { parseLatestSelector, parseNodeLocation, parseSnapshotLocation } from '../../stores/location.ts';
+import { parseNodeLocation, parseSnapshotLocation } from '../../stores/location.ts';
+import { splitMoment } from '../../stores/parse-moment.ts';
 
 /**
  * Name endings by which we guess that a URL points to a snapshot rather than a store. k3s, RKE2 and Gardener end their
@@ -23,7 +24,7 @@ export function parseFromFlag(source: string): { readonly snapshotRef: string; r
   const stats = isUrl(source) ? undefined : statSync(file, { throwIfNoEntry: false });
   if (!isUrl(source) && stats === undefined && !storeNamePattern.test(source)) {
     const location = parseSnapshotLocation(source, undefined);
-    if (location.kind === 'stored' && location.storeLocation.kind === 'holding') return { snapshotRef: source };
+    if (location.kind === 'stored' && location.storeLocation.kind !== 'only') return { snapshotRef: source };
     throw wrongUsageFailure({
       reason: 'wrong-usage',
       what: `there is no ${source}`,
@@ -31,8 +32,8 @@ export function parseFromFlag(source: string): { readonly snapshotRef: string; r
     });
   }
   const isSnapshot = isUrl(source)
-    ? parseLatestSelector(fileName) !== undefined ||
-      parseBackupFileName(fileName) !== undefined ||
+    ? splitMoment(fileName).name === 'latest' ||
+      parseBackupFileName(splitMoment(fileName).name) !== undefined ||
       (snapshotSuffixPattern.test(fileName) && !file.endsWith(`//${fileName}`))
     : stats !== undefined && !(stats.isDirectory() && hasRecoveryBundles(file));
   if (isSnapshot) return { snapshotRef: source };

@@ -7,6 +7,7 @@ import {
   outputFlag,
   overwriteFlag,
   lostDiskFlag,
+  sourceStoreFlag,
   trustPeerUrlFlag,
   type CommandFlags,
 } from '../../command-line/flags.ts';
@@ -17,6 +18,7 @@ export const salvageFlags = {
   '--node <name>': 'Salvage the member on this node; default: the one with the newest data',
   '--revision <number>': 'Go back to this older revision: of SOURCE, or without SOURCE of the running etcd',
   '--fill-from <snapshots>': multiValueFlag('Fill gaps from these older snapshots or data directories, or latest'),
+  ...sourceStoreFlag,
   ...ageIdentityFlag,
   '--exact': 'Refuse unless every object is exact',
   '--restore': 'Restore the result to the cluster, after confirmation',

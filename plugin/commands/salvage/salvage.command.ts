@@ -7,7 +7,7 @@ export const salvage = defineCommand({
   details: `Combines the readable pages of the database, the write-ahead log and older copies. Reports which objects are exact, possibly stale, possibly deleted or lost. Only reads the originals.
 
 Without SOURCE, fetches the files from the nodes, and fills gaps from the newest backup. Works without an API server.`,
-  arguments: { '[source]': 'A copied data directory, a tar of one, or a damaged snapshot' },
+  arguments: { '[source]': 'A copied data directory, a tar of one, a damaged snapshot, or latest[@TIME]' },
   connect: 'operation',
   flags: salvageFlags,
   operatesWith: 'restore',

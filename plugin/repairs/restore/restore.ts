@@ -35,6 +35,7 @@ import {
   type RestoreTargets,
 } from './consequences.ts';
 import { findAddressChange } from './current-address.ts';
+import { lossesOfMoment } from '../../stores/catalog/moment.ts';
 import { chooseDownloadNode, chooseUploadNode, snapshotSender } from './deliver-snapshot.ts';
 import { excludedMachines, nodesByRole } from './api-server-nodes.ts';
 import { chooseRestoreRevisionBump } from './bump.ts';
@@ -196,8 +197,12 @@ async function planFromSurvey(
       verdict,
       clusterApi,
     }),
-    document: { compared: dataLoss, warnings: [...checkedSnapshot.warnings, ...warnings] },
-    losses,
+    document: {
+      moment: checkedSnapshot.moment,
+      compared: dataLoss,
+      warnings: [...checkedSnapshot.warnings, ...warnings],
+    },
+    losses: [...lossesOfMoment(checkedSnapshot.moment), ...losses],
     whyNothingIsLost,
     warning: originWarning && `warning: ${originWarning}`,
     prepareStep: snapshotSender(upload, { connection, plan }, restoreContext.context),

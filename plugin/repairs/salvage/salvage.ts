@@ -21,6 +21,7 @@ import { printResult } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import {
   openLocalSalvageFiles,
+  fetchSnapshot,
   findMemberDirectory,
   openFallbackDatabase,
   salvageWithProgress,
@@ -31,12 +32,13 @@ import { salvageReportToJsonOutput, formatSalvageReport } from '../../salvage/sh
 import { requireExactSalvage, writeSalvagedSnapshot } from '../../salvage/write-salvaged.ts';
 import { PrivateTempDirectory } from '../../snapshot-files/private-folder.ts';
 import type { DecryptionKeyFlags } from '../../snapshot-source/flags.ts';
-import { resolveLocalSnapshot } from '../../snapshot-source/local-snapshot.ts';
 import { draftRestore } from '../restore/restore.ts';
 
 export interface SalvageRequest extends DecryptionKeyFlags {
   /** A copied data directory, or a damaged snapshot. Default: the files on `node`. */
   readonly source?: string | undefined;
+  /** The store for those of `source` and `fillFrom` that are a backup's name or `latest`. */
+  readonly store?: string;
   /** Default: the node with the newest data. */
   readonly node?: string;
   /** The older revision to go back to. Without `source`, it is taken from a snapshot of the running etcd. */
@@ -71,6 +73,7 @@ export async function draftSalvage(request: SalvageRequest, planningContext: Pla
   const salvageResult = await salvageSource(saved?.file ?? source, revision, { ...planningContext, flags });
   const inputArgs = [
     source ?? `--node=${saved?.node ?? salvageResult.name}`,
+    ...(request.store === undefined ? [] : [`--store=${request.store}`]),
     ...(revision === undefined ? [] : [`--revision=${revision}`]),
     ...fillFrom.map((snapshotRef) => `--fill-from=${snapshotRef}`),
   ];
@@ -149,15 +152,10 @@ async function salvageSource(
     readonly flags: Pick<SalvageRequest, 'node' | 'restore'> & { readonly fillFrom: readonly string[] };
   },
 ): Promise<NodeSalvageResult> {
-  const { flags, resources, progress } = salvageContext;
+  const { flags } = salvageContext;
   const donors: RandomAccessSource[] = [];
   for (const snapshotRef of flags.fillFrom) {
-    donors.push(
-      await openFallbackDatabase(
-        resources.use(await resolveLocalSnapshot(snapshotRef, { flags, storeContext: salvageContext, progress })),
-        salvageContext,
-      ),
-    );
+    donors.push(await openFallbackDatabase(await fetchSnapshot(snapshotRef, salvageContext), salvageContext));
   }
   if (source !== undefined) {
     return await salvageWithProgress(

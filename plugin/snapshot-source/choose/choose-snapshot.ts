@@ -20,14 +20,16 @@ import { fetchClusterIdentifiers } from '../../cluster/cluster-identifiers.ts';
 import { formatCount } from '../../report/format-count.ts';
 import { readOwnManifest } from '../../snapshot-files/own-manifest.ts';
 import { tryGetClusterIdentity } from '../../stores/catalog/stored-snapshot.ts';
+import { describeMoment, resolveMoment } from '../../stores/catalog/moment.ts';
+import { formatMoment, type RequestedMoment } from '../../stores/parse-moment.ts';
 import type { LocalSnapshot, SnapshotOpenOptions } from '../open-options.ts';
 
 interface Collection<File> {
   readonly title: string;
   /** Provides a file, or one database in it, as a plain snapshot. */
   readonly open: (file: File, entry: string | undefined) => Promise<LocalSnapshot>;
-  /** Ignore backups taken after this time. */
-  readonly beforeMs?: number | undefined;
+  /** Ignore backups from after this moment. */
+  readonly moment?: RequestedMoment | undefined;
 }
 
 export async function surveyFiles<File extends BackupFile>(
@@ -56,12 +58,12 @@ export async function surveyFiles<File extends BackupFile>(
  */
 export async function chooseSnapshot<File extends BackupFile>(
   survey: BackupSurvey<File>,
-  { title, open, beforeMs = Infinity }: Collection<File>,
+  { title, open, moment }: Collection<File>,
   openOptions: SnapshotOpenOptions,
 ): Promise<LocalSnapshot> {
   const { progress, signal } = openOptions;
   const filterByCutoff = (backups: readonly SurveyedBackup[]) =>
-    backups.filter((backup) => likelyTimeMs(backup) <= beforeMs);
+    backups.filter((backup) => moment === undefined || isAtOrBefore(backup, moment));
   // Keeps the best backup open, so that it isn't fetched and unpacked again.
   const openSnapshots = new Map<string, LocalSnapshot>();
   const closeAllBut = async (backupToKeep?: SurveyedBackup) => {
@@ -99,7 +101,7 @@ export async function chooseSnapshot<File extends BackupFile>(
     signal.throwIfAborted();
     const backups = filterByCutoff(survey.backups);
     const choice = chooseBackup(backups, wantedCluster ?? anyCluster);
-    const untilText = beforeMs === Infinity ? '' : ` up to ${new Date(beforeMs).toISOString()}`;
+    const untilText = moment === undefined ? '' : ` up to ${formatMoment(moment)}`;
     const chosenBackup = acceptChoice(
       choice,
       { title: title + untilText, backups: choice ? backups : survey.backups },
@@ -108,10 +110,23 @@ export async function chooseSnapshot<File extends BackupFile>(
     const localSnapshot =
       openSnapshots.get(backupName(chosenBackup)) ?? (await open(survey.fileOf(chosenBackup), chosenBackup.entry));
     openSnapshots.delete(backupName(chosenBackup));
-    return localSnapshot;
+    if (moment === undefined) return localSnapshot;
+    const state = { snapshot: localSnapshot.title, revision: revisionOf(chosenBackup) ?? 0, clockOf: null };
+    const resolvedMoment = resolveMoment(moment, { ...state, timeMs: likelyTimeMs(chosenBackup) });
+    openOptions.terminal.note(describeMoment(resolvedMoment));
+    return { ...localSnapshot, moment: resolvedMoment };
   } finally {
     await closeAllBut();
   }
+}
+
+/** A backup whose revision is still unknown counts, so that it gets examined. */
+function isAtOrBefore(backup: SurveyedBackup, moment: RequestedMoment): boolean {
+  return 'timeMs' in moment ? likelyTimeMs(backup) <= moment.timeMs : (revisionOf(backup) ?? 0) <= moment.revision;
+}
+
+function revisionOf({ identity, verdict }: SurveyedBackup): number | undefined {
+  return verdict.state === 'intact' ? verdict.revision : identity?.revision;
 }
 
 /** Opens a file in one pass. Surveys the file only if it turns out to be an archive of several databases. */

@@ -15,6 +15,7 @@ import {
   lastRevisionOfDelta,
 } from '../../../core/backups/survey/names.ts';
 import { checkFileSignature, createSignatureChecker, enforceMissingManifest } from '../../stores/catalog/trust.ts';
+import type { RequestedMoment } from '../../stores/parse-moment.ts';
 import { resolveSnapshotInput } from '../../snapshot-files/find-input.ts';
 import { openSnapshotInput } from '../../snapshot-files/open-input.ts';
 import type { LocalSnapshot, SnapshotOpenOptions } from '../open-options.ts';
@@ -40,9 +41,9 @@ export async function openPath(snapshotRef: string, openOptions: SnapshotOpenOpt
 export async function openFolder(
   folder: string,
   openOptions: SnapshotOpenOptions,
-  beforeMs?: number,
+  moment?: RequestedMoment,
 ): Promise<LocalSnapshot> {
-  const memberDatabase = beforeMs === undefined ? await findMemberDatabase((path) => join(folder, path)) : undefined;
+  const memberDatabase = moment === undefined ? await findMemberDatabase((path) => join(folder, path)) : undefined;
   if (memberDatabase !== undefined) {
     const otherDatabases = (await listNames(folder)).filter((name) => /\.db\b/.test(name) && !isCompanionFile(name));
     if (otherDatabases.length > 0) {
@@ -58,13 +59,13 @@ export async function openFolder(
   const [firstBackup, ...otherBackups] = survey.backups;
   // If there is at most one backup, skip the selection, and let the command report any problem with the file or folder.
   if (firstBackup === undefined) return await openOneFile(folder, undefined, openOptions);
-  if (otherBackups.length === 0 && beforeMs === undefined) {
+  if (otherBackups.length === 0 && moment === undefined) {
     if (firstBackup.notApplied !== undefined) openOptions.doubtChoice(`${firstBackup.path}: ${firstBackup.notApplied}`);
     return await openPath(firstBackup.path, openOptions);
   }
   const snapshot = await chooseSnapshot(
     survey,
-    { title: folder, beforeMs, open: ({ metadata }, entry) => openOneFile(metadata.path, entry, openOptions) },
+    { title: folder, moment, open: ({ metadata }, entry) => openOneFile(metadata.path, entry, openOptions) },
     openOptions,
   );
   const needsSignature = openOptions.rejectedVerdicts?.includes('unsigned') === true && snapshot.verdict === undefined;

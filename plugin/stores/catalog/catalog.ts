@@ -1,4 +1,5 @@
 import type { Failure } from '../../../core/base/errors/failure.ts';
+import type { Cut } from '../../../core/data/snapshot/increment/chain.ts';
 import type { BackupHistory } from '../../../core/data/snapshot/lineage.ts';
 import type { SnapshotManifest } from '../../../core/data/snapshot/manifest.ts';
 import type { CatalogEntry, StoreConnection } from '../store-connection.ts';
@@ -11,10 +12,29 @@ export interface StoredSnapshot {
   readonly manifest: SnapshotManifest | undefined;
   /** For an increment: its chain, starting with the full snapshot. */
   readonly links?: readonly StoredBackupChainFile[] | undefined;
+  /** Set if the chain must be cut within that increment. */
+  readonly cut?: Cut | undefined;
+  /** Set if the user asked for a moment. */
+  readonly moment?: ResolvedMoment | undefined;
   /** Set if `latest` chose a snapshot that was saved with --endpoints, which has no signature. */
   readonly mayBeUnsigned?: boolean;
   /** When a file without a manifest was stored, which is the only clue to its age. */
   readonly storedAt?: string | undefined;
+}
+
+/** The state that was found for a time or a revision. Part of the JSON output of `restore`. */
+export interface ResolvedMoment {
+  /** The time with its zone, or `revision N`. */
+  readonly requested: string;
+  /** A name that always gives this state. */
+  readonly snapshot: string;
+  readonly revision: number;
+  /** Null for a revision whose time is unknown. */
+  readonly time: string | null;
+  /** The node whose clock gave that time. Null for another tool's backup. */
+  readonly clockOf: string | null;
+  /** Such as `18s` or `4 revisions`. Null if the state is the requested one. */
+  readonly olderBy: string | null;
 }
 
 export type StoredBackupChainFile = Pick<StoredSnapshot, 'store' | 'name'> & { readonly manifest: SnapshotManifest };

@@ -5,13 +5,14 @@ import { historyOf } from '../../../core/data/snapshot/lineage.ts';
 import { manifestPath, parseManifest, type SnapshotManifest } from '../../../core/data/snapshot/manifest.ts';
 import { askEachAgent } from '../../connect/agent/ask-agents.ts';
 import type { Terminal } from '../../report/terminal.ts';
-import { parseLatestSelector } from '../location.ts';
+import { splitMoment, type RequestedMoment } from '../parse-moment.ts';
 import type { StoreConnections, StoreContext } from '../store-connections.ts';
 import type { StoreConnection } from '../store-connection.ts';
 import type { Catalog, StoredSnapshot, ClusterSelector } from './catalog.ts';
 import { withHiddenVersionsAdvice } from './hidden-versions.ts';
 import { createLatestFoundPredicate, latestSnapshotOf, type LatestOptions } from './latest.ts';
 import { findBackupWithChain } from './links.ts';
+import { createMomentFoundPredicate, cutNamedBackup, describeMoment, snapshotAtMoment } from './moment.ts';
 import type { SignatureChecker } from './trust.ts';
 
 /**
@@ -115,12 +116,13 @@ function mergeDuplicates(entries: Catalog['entries']): Catalog['entries'] {
 }
 
 /**
- * Finds the named snapshot, or for `latest` the cluster's newest verified one.
+ * Finds the named snapshot, or for `latest` the cluster's newest verified one. With a moment after the name, also
+ * tells the user which state that is.
  * @throws {Failure} `snapshot-missing`, `no-verified-snapshot`, `whose-latest`, `which-latest`; exit code 5.
  */
 export async function findStoredSnapshot(
   stores: StoreConnections,
-  name: string,
+  nameWithMoment: string,
   {
     cluster,
     trust,
@@ -134,14 +136,29 @@ export async function findStoredSnapshot(
     readonly signal: AbortSignal;
   },
 ): Promise<StoredSnapshot> {
-  const latestSelector = parseLatestSelector(name);
-  if (latestSelector !== undefined) {
-    const latestOptions = { cluster: await cluster(), ...latestSelector, ...options, trust };
-    return latestSnapshotOf(await readCatalog(stores, signal, () => createLatestFoundPredicate(latestOptions)), {
-      ...latestOptions,
-      terminal,
-    });
+  const { name, moment } = splitMoment(nameWithMoment);
+  const snapshot = name === 'latest' ? await findLatest() : await findNamedSnapshot(stores, name, { moment, signal });
+  if (snapshot.moment !== undefined) terminal.note(describeMoment(snapshot.moment));
+  return snapshot;
+
+  async function findLatest(): Promise<StoredSnapshot> {
+    const latestOptions = { cluster: await cluster(), ...options, trust, terminal };
+    if (moment === undefined) {
+      return latestSnapshotOf(
+        await readCatalog(stores, signal, () => createLatestFoundPredicate(latestOptions)),
+        latestOptions,
+      );
+    }
+    const catalog = await readCatalog(stores, signal, () => createMomentFoundPredicate(moment, latestOptions));
+    return snapshotAtMoment(catalog, moment, latestOptions);
   }
+}
+
+async function findNamedSnapshot(
+  stores: StoreConnections,
+  name: string,
+  { moment, signal }: { readonly moment: RequestedMoment | undefined; readonly signal: AbortSignal },
+): Promise<StoredSnapshot> {
   // A node that is down must not hide the backup that another node has.
   const manifests = await Promise.all(
     stores.all.map((store) => catchFailure(readManifestIfExists(store, name, signal))),
@@ -150,13 +167,18 @@ export async function findStoredSnapshot(
   for (const [index, store] of stores.all.entries()) {
     const manifest = manifests[index];
     if (manifest === undefined || manifest instanceof Failure) continue;
+    if (moment !== undefined) {
+      return cutNamedBackup(await readCatalog(stores, signal), { store, name, manifest }, moment);
+    }
     if (manifest.increment !== undefined) return findBackupWithChain(await readCatalog(stores, signal), name);
     return { store, name, manifest };
   }
   // Files written by other tools have no manifest.
   for (const store of stores.all.filter((_, index) => manifests[index] === undefined)) {
     for await (const entry of store.list(signal)) {
-      if (entry.name === name) return { store, name, manifest: undefined, storedAt: entry.modifiedAt };
+      if (entry.name === name && moment === undefined) {
+        return { store, name, manifest: undefined, storedAt: entry.modifiedAt };
+      }
     }
   }
   for (const failure of manifests) if (failure instanceof Failure) throw failure;

@@ -285,9 +285,9 @@ test('opens the named database of an archive, and what precedes the cut in a tru
 
 test('latest@TIME goes by the contents', async () => {
   layOut({ wednesday, tuesday, monday });
-  expect((await chosen((openOptions) => openFolder(folder, openOptions, hoursAgo(20).getTime()))).is(tuesday)).toBe(
-    true,
-  );
+  expect(
+    (await chosen((openOptions) => openFolder(folder, openOptions, { timeMs: hoursAgo(20).getTime() }))).is(tuesday),
+  ).toBe(true);
 });
 
 test('a data directory means its own database, whatever lies in it', async () => {

@@ -1,4 +1,6 @@
 /** Finds the chain needed to restore an increment: a full snapshot, and the increments that follow it. */
+import * as v from 'valibot';
+import { isoTimeString, nonNegativeInt } from '../../../base/protocol/values.ts';
 import type { FileHashes } from '../../database/checksum.ts';
 import { isQuorumConfirmed } from '../confirmed.ts';
 import { areRelated, descendsFrom } from '../lineage.ts';
@@ -212,14 +214,34 @@ function canBuildOn({ increment, ...manifest }: SnapshotManifest, fullSnapshot: 
   );
 }
 
+/** A state of etcd within an increment. */
+export const chainCut = v.object({
+  revision: nonNegativeInt,
+  /** A time at which etcd had this state, or an earlier one. */
+  time: isoTimeString,
+});
+export type Cut = v.InferOutput<typeof chainCut>;
+
 /** The manifest of the snapshot that results from joining a chain. That snapshot is neither stored nor signed. */
 export function buildMergedManifest(
   lastManifest: SnapshotManifest,
   { sha256, sizeBytes }: Pick<FileHashes, 'sha256' | 'sizeBytes'>,
+  cut?: Cut,
 ): SnapshotManifest {
   const merged: SnapshotManifest = { ...lastManifest, format: manifestFormat, sha256, sizeBytes };
   delete merged.increment;
   delete merged.stored;
   delete merged.signature;
-  return merged;
+  if (cut === undefined) return merged;
+  delete merged.lastRecord;
+  delete merged.recentWrites;
+  const { lineage, increment } = lastManifest;
+  // The position orders backups by the age of their data, which may be little newer than the predecessor's.
+  const position = increment?.after?.number;
+  return {
+    ...merged,
+    ...cut,
+    confirmed: { revision: cut.revision },
+    ...(lineage && position !== undefined && { lineage: { ...lineage, position } }),
+  };
 }

@@ -20,6 +20,8 @@ incrementHeader.write(
 );
 export const incrementalHeaderSizeBytes = incrementHeader.length;
 
+export type BucketContents = Omit<BucketToWrite, 'name'>;
+
 export interface DatabaseStream {
   readonly sizeBytes: number;
   /**
@@ -55,7 +57,7 @@ export async function createIncrementalBackupStream(
     mainRevision(page.bytes, page.keyStart(index), page.keyEnd(index)) > lastSavedRevision;
   const newRevisionsIn = (bucket: Bucket) => ({ leaves: scanLeaves(database.pages, bucket, { from }), isWanted });
   return {
-    ...(await writeDatabaseInTwoPasses(database, newRevisionsIn, { head: incrementHeader })),
+    ...(await writeDatabaseInTwoPasses(database, new Map([['key', newRevisionsIn]]), { head: incrementHeader })),
     keyIndex: keyIndex.toBytes(),
   };
 }
@@ -63,14 +65,14 @@ export async function createIncrementalBackupStream(
 /**
  * Writes a database in two passes and discards the first pass's output, because the meta pages come first but are known
  * only at the end.
- * @param newestDatabase provides every bucket except `key`.
- * @param selectRevisions provides the contents of the `key` bucket.
+ * @param newestDatabase provides the list of buckets, and those that aren't replaced.
+ * @param replacements provide the contents of some buckets, by name. Each is called once for each pass.
  * @param options.head is written before the database.
  * @param options.hash is updated with every byte, so that the reader needn't hash the output again.
  */
 export async function writeDatabaseInTwoPasses(
   newestDatabase: Database,
-  selectRevisions: (bucket: Bucket) => Omit<BucketToWrite, 'name'>,
+  replacements: ReadonlyMap<string, (bucket: Bucket) => BucketContents>,
   {
     head = Buffer.alloc(0),
     hash = new SnapshotHasher(),
@@ -79,10 +81,7 @@ export async function writeDatabaseInTwoPasses(
   async function* buckets(): AsyncGenerator<BucketToWrite, void, undefined> {
     for await (const bucket of newestDatabase.buckets()) {
       const { name } = bucket;
-      yield {
-        name,
-        ...(name === 'key' ? selectRevisions(bucket) : { leaves: scanLeaves(newestDatabase.pages, bucket) }),
-      };
+      yield { name, ...(replacements.get(name)?.(bucket) ?? { leaves: scanLeaves(newestDatabase.pages, bucket) }) };
     }
   }
   const startPass = () => writeDatabase(buckets(), newestDatabase.meta.pageBytes);

@@ -10,18 +10,30 @@ import { mainRevision, revisionKeyBytes, revisionKey } from '../../database/revi
 import { summarizeDatabase } from '../../database/summary.ts';
 import { advise, Failure } from '../../../base/errors/failure.ts';
 import { openFile, type RandomAccessSource } from '../../../base/files/source.ts';
+import { bucketsAtCut } from './cut.ts';
 import { effectiveCompactRevision, compareFingerprints, computeHistoryFingerprint } from './fingerprint.ts';
-import { incrementalHeaderSizeBytes, writeDatabaseInTwoPasses, type DatabaseStream } from './increment.ts';
+import {
+  incrementalHeaderSizeBytes,
+  writeDatabaseInTwoPasses,
+  type BucketContents,
+  type DatabaseStream,
+} from './increment.ts';
+
+export interface MergeOptions {
+  /** See `writeDatabaseInTwoPasses`. */
+  readonly hash?: SnapshotHasher | undefined;
+  /** Leaves out the writes after this revision, which must be within the last increment. */
+  readonly untilRevision?: number | undefined;
+}
 
 /**
  * Merges a snapshot and its increments into one snapshot stream. Dispose of the result after reading it.
  * @param files the snapshot, then its increments in order, all decrypted and decompressed.
- * @param hash see `writeDatabaseInTwoPasses`.
  * @throws {Failure} `not-a-database`, `snapshot-damaged`, `increment-of-another-history`.
  */
 export async function mergeSnapshotAndIncrementals(
   files: readonly [string, ...string[]],
-  hash?: SnapshotHasher,
+  options: MergeOptions = {},
 ): Promise<DatabaseStream & AsyncDisposable> {
   await using cleanup = new AsyncDisposableStack();
   const [snapshotFile, ...incrementFiles] = files;
@@ -29,7 +41,7 @@ export async function mergeSnapshotAndIncrementals(
   for (const file of incrementFiles) {
     databases.push(await openDatabase(skipIncrementalHeader(cleanup.use(await openFile(file)))));
   }
-  const mergedStream = await mergeDatabases(databases, hash);
+  const mergedStream = await mergeDatabases(databases, options);
   const resources = cleanup.move();
   return { ...mergedStream, [Symbol.asyncDispose]: () => resources.disposeAsync() };
 }
@@ -52,7 +64,7 @@ export function skipIncrementalHeader(source: RandomAccessSource): RandomAccessS
  */
 async function mergeDatabases(
   databases: readonly [Database, ...Database[]],
-  hash: SnapshotHasher | undefined,
+  { hash, untilRevision }: MergeOptions,
 ): Promise<DatabaseStream> {
   const lastDatabase = databases.at(-1) ?? databases[0];
   const { compactedRevision: to = 0 } = await summarizeDatabase(lastDatabase);
@@ -62,14 +74,39 @@ async function mergeDatabases(
   const newestRevisions = await newestRevisionByKey(revisions, { from, to });
   const isWanted = (page: Page, index: number) => {
     const revision = revisions.newRevisionAt(page, index);
-    if (revision === undefined) return false;
+    if (revision === undefined || revision > (untilRevision ?? Infinity)) return false;
     // Keep everything from the compacted revision on, including a deletion at exactly that revision. Newer etcd
     // versions keep such a deletion, and older versions ignore it.
     if (revision >= to) return true;
     const isDeletion = page.keyEnd(index) - page.keyStart(index) > revisionKeyBytes;
     return !isDeletion && (newestRevisions.get(revisions.keyAt(page, index)) ?? revision) === revision;
   };
-  return await writeDatabaseInTwoPasses(lastDatabase, () => ({ leaves: revisions.leaves(), isWanted }), { hash });
+  const smallBuckets = untilRevision === undefined ? [] : await cutBuckets(databases, revisions, untilRevision);
+  const keyBucket = (): BucketContents => ({ leaves: revisions.leaves(), isWanted });
+  return await writeDatabaseInTwoPasses(lastDatabase, new Map([...smallBuckets, ['key', keyBucket]]), { hash });
+}
+
+async function cutBuckets(databases: readonly Database[], revisions: ChainRevisions, untilRevision: number) {
+  const [before, after] = databases.slice(-2);
+  if (before === undefined || after === undefined) throw new Error('only a chain with an increment can be cut');
+  // The manifests rule this out, unless they are wrong about the files.
+  const firstRevision = Math.max(
+    (await summarizeDatabase(before)).revision,
+    (await summarizeDatabase(after)).compactedRevision ?? 0,
+  );
+  if (untilRevision < firstRevision) throw otherHistoryFailure();
+  return await bucketsAtCut({ before, after }, async (listener) => {
+    for await (const pages of revisions.leaves()) {
+      for (const page of pages) {
+        for (let index = 0; index < page.count; index += 1) {
+          const revision = revisions.newRevisionAt(page, index);
+          if (revision === undefined) continue;
+          if (revision > untilRevision) return;
+          listener(revision, revisions.leaseAt(page, index), () => revisions.keyAt(page, index));
+        }
+      }
+    }
+  });
 }
 
 /** For each key written after `from`, its last revision up to `to`, which is what etcd's compaction keeps. */
@@ -136,11 +173,17 @@ class ChainRevisions {
   }
 
   keyAt(page: Page, index: number): string {
-    const record = this.#parser;
-    if (!record.parse(page.bytes, page.keyEnd(index), page.valueEnd(index))) {
-      throw page.damageAt(index, 'its value is not a KeyValue');
-    }
+    const record = this.#recordAt(page, index);
     return page.bytes.toString('latin1', record.keyStart, record.keyEnd);
+  }
+
+  leaseAt(page: Page, index: number): string | undefined {
+    return this.#recordAt(page, index).lease(page.bytes);
+  }
+
+  #recordAt(page: Page, index: number): KeyValueParser {
+    if (this.#parser.parse(page.bytes, page.keyEnd(index), page.valueEnd(index))) return this.#parser;
+    throw page.damageAt(index, 'its value is not a KeyValue');
   }
 
   async #buckets() {

@@ -1,19 +1,12 @@
 /** Which moments the backups can restore, and at which revision a chain must be cut for one of them. Pure. */
 import type { NamedBackup, SnapshotManifest } from '../manifest.ts';
-import { BackupChains } from './chain.ts';
+import { BackupChains, type Cut } from './chain.ts';
 import { markIntervalMs, marksOf } from './marks.ts';
 
 /** A state that is at most this much older than a moment counts as the state at that moment. */
 export const momentPrecisionMs = 1_000;
 
-export type Moment = { readonly timeMs: number } | { readonly revision: number };
-
-/** A state of etcd within an increment. */
-export interface Cut {
-  readonly revision: number;
-  /** A time at which etcd had this state, or an earlier one. */
-  readonly time: string;
-}
+type Moment = { readonly timeMs: number } | { readonly revision: number };
 
 /** Finds a moment within an increment. Undefined if the backup is no increment, or doesn't hold that moment. */
 export function cutAt(manifest: SnapshotManifest, moment: Moment): Cut | undefined {
@@ -23,7 +16,7 @@ export function cutAt(manifest: SnapshotManifest, moment: Moment): Cut | undefin
   const timeOf = (mark: { readonly timeMs: number } | undefined) =>
     mark === undefined ? after.time : new Date(mark.timeMs).toISOString();
   if ('revision' in moment) {
-    const { revision } = moment;
+    const revision = storedRevision(moment.revision);
     if (revision < from || revision > manifest.revision) return undefined;
     return {
       revision,
@@ -35,9 +28,14 @@ export function cutAt(manifest: SnapshotManifest, moment: Moment): Cut | undefin
   }
   const earlierMarks = marksOf(manifest).filter(({ timeMs }) => timeMs <= moment.timeMs);
   return {
-    revision: earlierMarks.at(-1)?.revision ?? from,
+    revision: storedRevision(earlierMarks.at(-1)?.revision ?? from),
     time: timeOf(earlierMarks.findLast(({ isConfirmed }) => isConfirmed)),
   };
+}
+
+/** An etcd without any write reports revision 1, but its database has revision 0. */
+function storedRevision(revision: number): number {
+  return revision === 1 ? 0 : revision;
 }
 
 /** Every second in the range can be restored. If both times are equal, the range is a single state. */

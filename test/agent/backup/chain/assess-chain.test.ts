@@ -153,3 +153,12 @@ test('finds the last merged increment, unless a new chain has started after it',
   expect(lastMerged(small, merged, night)).toBe(merged);
   expect(lastMerged(backupAt(7, { anew: 'etcd was restored' }), small, merged, night)).toBeUndefined();
 });
+
+test.each<[what: string, stored: Backup[], expected: Backup | undefined]>([
+  ['continues the last increment across a full backup', [night, one, two, noon], two],
+  ['does not continue a broken chain across a full backup', [night, two, noon], undefined],
+  ['does not reach back to an increment from long before a full backup', [night, one, backupAt(60)], undefined],
+])('the next increment %s', (_what, stored, expected) => {
+  const inputs = { stored: stored.toReversed(), unusable: [], drills: [], recipients: [] };
+  expect(assessBackupChain(inputs).incrementBeforeFull).toBe(expected);
+});
