@@ -6,7 +6,7 @@ import { type Leader, leaderRoles } from '../../core/base/protocol/kubernetes-he
 import { keepPolling, pollUntil } from '../../core/base/time/poll.ts';
 import { scaledDelayMs } from '../../core/base/time/time-scale.ts';
 import type { MemberIdentity } from '../../core/cluster/operation/identity.ts';
-import { nodeByAddress } from '../../core/cluster/view/node-of-member.ts';
+import { type NodeAddresses, nodeByAddress } from '../../core/cluster/view/node-of-member.ts';
 import { allSteps, type Plan } from '../../core/cluster/operation/plan.ts';
 import { type Cluster, emptyClusterOf, withAnswers } from '../cluster/cluster.ts';
 import { busyAgentTimeoutMs, inspect } from '../cluster/inspect.ts';
@@ -14,7 +14,7 @@ import { assessWholeness, findGaps, type Gap, type Wholeness } from '../cluster/
 import { askAgent } from '../connect/agent/ask-agents.ts';
 import { type ClusterConnection, type ClusterNodeInfo, getNodeByName } from '../connect/agent/connection.ts';
 import type { CommandContext } from '../connect/context.ts';
-import { guessSshDestinations } from '../connect/ssh/guess-destinations.ts';
+import { guessSshDestinations, nodeAtUrls } from '../connect/ssh/guess-destinations.ts';
 import { fitAdvice } from '../report/running-command.ts';
 import { Progress } from '../report/progress.ts';
 import type { Terminal } from '../report/terminal.ts';
@@ -103,11 +103,18 @@ export function printEnding(terminal: Terminal, ending: Ending): void {
 
 async function look(change: Change, signal: AbortSignal): Promise<{ cluster: Cluster; leaders: Leader[] }> {
   const { plan, unreachableNodes = new Map<string, Failure>() } = change;
-  const nodes = change.connection.nodes.filter((node) => plan === undefined || !isRetiredBy(plan, node, change));
-  const connection = { ...change.connection, nodes };
-  const failureOf = (node: string) => (plan?.nodes.includes(node) === true ? undefined : unreachableNodes.get(node));
+  const knownNodes = change.connection.nodes.filter((node) => plan === undefined || !isRetiredBy(plan, node, change));
+  // A machine that was off when the agents were installed is known only to the plan that has left it out.
+  const unknownNodes = listLeftOut(plan).filter((node) => !knownNodes.some(({ name }) => name === node.name));
+  const connection = { ...change.connection, nodes: [...knownNodes, ...unknownNodes] };
+  const failureOf = (node: string) => {
+    if (unknownNodes.some(({ name }) => name === node)) {
+      return new Failure({ reason: 'no-agent', what: 'it has no agent' });
+    }
+    return plan?.nodes.includes(node) === true ? undefined : unreachableNodes.get(node);
+  };
   const baseCluster = withAnswers(
-    { ...emptyClusterOf(connection), deadNodes: (plan?.leftOut ?? []).map(({ node }) => node) },
+    { ...emptyClusterOf(connection), deadNodes: listLeftOut(plan).map(({ name }) => name) },
     (node) => ({ details: failureOf(node) }),
   );
   const facts = ['details', 'access', 'controlPlane'] as const;
@@ -123,6 +130,15 @@ async function look(change: Change, signal: AbortSignal): Promise<{ cluster: Clu
       .map(({ name }) => resumeControllers(connection, name, signal)),
   );
   return { cluster, leaders: leaders.flat() };
+}
+
+/** The nodes that the plan has left out, with the addresses of their former members. */
+function listLeftOut(plan: Plan | undefined): NodeAddresses[] {
+  if (plan?.leftOut === undefined) return [];
+  const formerMembers = allSteps(plan).flatMap(({ does }) => (does.kind === 'fence' ? (does.watch ?? []) : []));
+  return plan.leftOut.map(({ node }) =>
+    nodeAtUrls(node, formerMembers.find((member) => member.node === node)?.peerUrls),
+  );
 }
 
 /** Whether the plan has removed the node's member, and given it no new one. */
@@ -173,14 +189,17 @@ function wasDisturbedBy(plan: Plan, { kind, role, nodes, mayClose }: Gap): boole
 export function nextCommand(
   gaps: readonly Gap[],
   cluster: Cluster,
-  { connection }: { readonly connection: Pick<ClusterConnection, 'route'> },
+  { connection }: { readonly connection: Pick<ClusterConnection, 'route' | 'ssh'> },
 ): Message | undefined {
   if (gaps.length === 0) return undefined;
   const silentNodes = gaps.find(({ kind }) => kind === 'silent')?.nodes ?? [];
   if (silentNodes.length === 0) return advise`$ kubectl etcd doctor --fix`;
   // A reinstalled machine has no agent, so only SSH reaches it.
   const machines = cluster.nodes.toSorted((a, b) => Number(a.details === undefined) - Number(b.details === undefined));
-  const sshFlag = connection.route === 'sockets' ? [] : ['--ssh', guessSshDestinations(machines)];
+  const given = connection.ssh?.nodes ?? [];
+  const logins = given.length >= machines.length ? given.join() : guessSshDestinations(machines);
+  const isLocal = machines.some(({ addresses: [address] }) => address === '127.0.0.1');
+  const sshFlag = connection.route === 'sockets' || isLocal ? [] : ['--ssh', logins];
   const condition = `once ${silentNodes.join(', ')} ${silentNodes.length === 1 ? 'is' : 'are'} back or reinstalled`;
   return advise`${condition}: $ kubectl etcd ${['doctor', '--fix', ...sshFlag]}`;
 }

@@ -64,6 +64,9 @@ describe('restoring two of three nodes', () => {
     expect(shown.stdout).toContain('left out and fenced: n3 (declared dead); the new cluster has 2 members');
     const done = expectCode(await restore('--nodes', 'n1,n2', '--dead', 'n3'), 0);
     expect(done.stderr).toMatch(/Still to do: n3 was left out, and is fenced/);
+    expect(done.stderr).toMatch(
+      /Restored, but the cluster is not whole: n3 does not answer\.\nNext: once n3 is back or reinstalled: kubectl etcd doctor --fix(?!.*--ssh).*\n$/,
+    );
     for (const name of ['n1', 'n2']) {
       expect(scene.keysOn(name)).toEqual(['/kept']);
       expect(scene.membersOn(name)).toEqual(['n1', 'n2']);

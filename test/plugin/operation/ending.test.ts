@@ -1,0 +1,96 @@
+/**
+ * The end of a repair, with prepared answers from the agents.
+ * @jest-environment-options {"timeScale": 0.02}
+ */
+import { expect, jest, test } from '@jest/globals';
+import type { Component } from '../../../core/base/protocol/control-plane.ts';
+import { leaderRoles } from '../../../core/base/protocol/kubernetes-health.ts';
+import type { Plan, Step } from '../../../core/cluster/operation/plan.ts';
+import { clusterOf } from '../../../plugin/cluster/cluster.ts';
+import * as inspection from '../../../plugin/cluster/inspect.ts';
+import * as agents from '../../../plugin/connect/agent/ask-agents.ts';
+import { details, member } from '../diagnosis/inspections.ts';
+import { componentOf } from '../repairs/config-repair/control-planes.ts';
+import { podOf } from '../repairs/restore/facts.ts';
+import { openScreen } from '../report/screen.ts';
+
+/** What cp1 reports at each look. The last one stays. */
+let looks: { readonly scheduler?: Partial<Component>; readonly silentSeconds?: number }[] = [];
+let lookCount = 0;
+const currentLook = () => looks[Math.min(lookCount, looks.length) - 1] ?? {};
+
+const inspect: typeof inspection.inspect = (_, factsOf, { baseCluster }) => {
+  if (baseCluster === undefined || typeof factsOf !== 'function') throw new Error('unexpected inspection');
+  lookCount += 1;
+  const components = [componentOf('kube-apiserver'), componentOf('kube-scheduler', currentLook().scheduler)];
+  const facts = { details: details(0, { member: member(0, ['cp1']) }), controlPlane: { components, fullDisks: [] } };
+  const nodes = baseCluster.nodes.map((node) => (factsOf(node).length === 0 ? node : { ...node, ...facts }));
+  return Promise.resolve(clusterOf({ ...baseCluster, nodes }));
+};
+const askAgent = () => {
+  const { silentSeconds = 0 } = currentLook();
+  return Promise.resolve({
+    leaders: leaderRoles.map((role) => ({ role, state: 'renewed', holder: 'cp1', silentSeconds })),
+  });
+};
+jest.unstable_mockModule('../../../plugin/cluster/inspect.ts', () => ({ ...inspection, inspect }));
+jest.unstable_mockModule('../../../plugin/connect/agent/ask-agents.ts', () => ({ ...agents, askAgent }));
+const { awaitWholeCluster, printEnding } = await import('../../../plugin/operation/ending.ts');
+
+async function end(steps: readonly Step[], { leftOut }: Pick<Plan, 'leftOut'> = {}, nodes = ['cp1']) {
+  lookCount = 0;
+  const plan = { nodes: ['cp1'], leftOut, phases: [{ steps: steps.map((does) => ({ node: 'cp1', does })) }] };
+  const connection = {
+    route: 'access-file',
+    cluster: { name: 'prod' },
+    nodes: nodes.map((name, at) => ({ name, addresses: [`10.0.0.1${at + 1}`] })),
+  };
+  const { terminal, written } = openScreen();
+  const change = { done: 'Done', connection, plan } as never;
+  const ending = await awaitWholeCluster(change, { terminal, signal: new AbortController().signal });
+  printEnding(terminal, ending);
+  return { ...ending, text: written.stderr };
+}
+
+const restart = (component: string): Step => ({ kind: 'start', workloads: [podOf(component, 'cp1')] });
+const lostLease = { scheduler: { state: 'exiting', error: 'leaderelection lost' } } as const;
+const badFlag = { scheduler: { state: 'exiting', error: 'unknown flag: --x' } } as const;
+
+test('waits until a controller that lost its API server runs again, and renews its lease', async () => {
+  looks = [lostLease, { scheduler: { state: 'starting' } }, { silentSeconds: 12 }, {}];
+  const { text, isIncomplete } = await end([restart('kube-apiserver')]);
+  expect({ lookCount, isIncomplete }).toEqual({ lookCount: 4, isIncomplete: false });
+  expect(text).toMatch(/^Done, and the cluster is whole: .* controllers work\.\n$/);
+});
+
+test.each([
+  ['lost its API server, and never comes back', 'kube-apiserver', lostLease, true],
+  ['fails after its own restart', 'kube-scheduler', badFlag, true],
+  ['has a fault that the repair has nothing to do with', 'kube-apiserver', badFlag, false],
+])('decides whether a repair is incomplete if a controller %s', async (_, restarted, look, isIncomplete) => {
+  looks = [look];
+  expect(await end([restart(restarted)])).toMatchObject({
+    isIncomplete,
+    text: expect.stringMatching(
+      /not whole: the scheduler on cp1 does not work\.\nNext: kubectl etcd doctor --fix\n$/,
+    ) as unknown,
+  });
+  expect(lookCount > 1).toBe(look === lostLease);
+});
+
+test('names a machine that was left out, even if it never had an agent', async () => {
+  looks = [{}];
+  const watch = [{ node: 'cp2', name: 'cp2', peerUrls: ['https://10.0.0.12:2380'] }];
+  const leftOut = [{ node: 'cp2', declaredDead: true }];
+  const { text, isIncomplete } = await end([{ kind: 'fence', nodes: [], by: 'anna', watch }], { leftOut });
+  expect(text).toMatch(
+    /not whole: cp2 does not answer\.\nNext: once cp2 is back or reinstalled: .* --ssh \w+@10.0.0.11,\w+@10.0.0.12\n$/,
+  );
+  expect(isIncomplete).toBe(false);
+});
+
+test("doesn't miss a node whose member the plan has removed", async () => {
+  looks = [{}];
+  const removal: Step = { kind: 'member-remove', member: { id: 'a002', name: 'cp2', peerUrls: [] } };
+  expect((await end([removal], {}, ['cp1', 'cp2'])).wholeness.gaps).toEqual([]);
+});
