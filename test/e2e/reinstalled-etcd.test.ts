@@ -5,7 +5,7 @@
 import { expect } from '@jest/globals';
 import { generateIdentity, identityToRecipient } from 'age-encryption';
 import { cp, mkdir, writeFile } from 'node:fs/promises';
-import { join } from 'node:path';
+import { dirname, join } from 'node:path';
 import { type CertificateAndKey, createCertificateAuthority } from '../../core/cluster/access/certificates.ts';
 import { issueKeyPair } from '../../core/cluster/certificates/issue-pair.ts';
 import { memberProfile } from '../../core/cluster/operation/certificate-profile.ts';
@@ -141,6 +141,53 @@ story('doctor brings two reinstalled machines back, and the cluster survives a r
   await stage.lab.happens('wipe', 'etcd2', 'etcd3');
   expect(await fix('--allow-data-loss')).toMatch(/etcd recover[^]*member replace etcd2[^]*member replace etcd3/);
   await expectWhole();
+});
+
+story('a member change ends only when the controllers work again, whatever their back-off', async () => {
+  // The controllers lose their leases twice, so that the kubelet delays their next start.
+  const freeze = 'kill -STOP $(pidof kube-apiserver); sleep 13; kill -CONT $(pidof kube-apiserver)';
+  await stage.shell('cp1', `${freeze}; until pidof kube-controller-manager; do sleep 1; done; sleep 4; ${freeze}`);
+  expect(await run(0, 'member', 'move-leader', 'etcd2')).toContain('the API servers and controllers work');
+  await stage.kubectl('create', 'namespace', 'served');
+  await stage.kubectl('-n', 'served', 'wait', '--for=create', 'serviceaccount/default', '--timeout=10s');
+});
+
+story('a key or a machine that is missing from the newest backup is found in an older one', async () => {
+  const identity = await generateIdentity();
+  await writeFile(join(dirname(stage.accessFile), 'older.agekey'), `${identity}\n`, { mode: 0o600 });
+  await run(
+    0,
+    'store',
+    'add',
+    'older',
+    'node:///var/backups/older',
+    '--encrypt-to',
+    await identityToRecipient(identity),
+  );
+  await run(0, 'schedule', 'set', 'older', '--cron', '0 3 * * *', '--store', 'older', '--with-pki');
+  await run(0, 'schedule', 'run', 'older');
+  const installPrograms = await savePrograms();
+  const findCaKeys = () => Promise.all(etcdMachines.map((machine) => stage.shell(machine, `find ${ssl} -name ca.key`)));
+
+  await stage.lab.happens('wipe', 'etcd1', 'etcd3');
+  await run(0, 'recover', '--from', 'etcd2', ...allMachines, ...consent);
+  await run([0, 3], 'schedule', 'run', 'older');
+  const report = await fix();
+  expect(report).toMatch(/Its own certificates come from the backup \S+ It also gets back the key of etcd's CA/);
+  expect(report.match(/restart its API server with all \d members/g)?.join()).not.toContain('2');
+  expect(await findCaKeys()).toEqual([`${ssl}/ca.key\n`, '', '']);
+  await expectThreeVoters();
+
+  await run([0, 3], 'schedule', 'run', 'older');
+  await stage.lab.happens('wipe', 'etcd3');
+  await run([0, 3], 'schedule', 'run', 'older');
+  await stage.lab.happens('wipe', 'etcd1', 'etcd2');
+  for (const machine of etcdMachines) await installPrograms(machine);
+  const restored = await run([0, 3], 'restore', 'latest', '--store', 'older', ...allMachines, ...consent);
+  expect(restored).toMatch(/Those of etcd3 come from [^]*the cluster is whole: all 3 members vote, and the API/);
+  await run(0, 'schedule', 'remove', 'older');
+  await run(0, 'store', 'remove', 'older');
+  await expectThreeVoters();
 });
 
 story('with all three reinstalled and the CA lost, restore says what one machine needs, and then works', async () => {

@@ -5,8 +5,11 @@ import { wrongUsage, advise, type Failure, refusalFailure, nothingTouched } from
 import type { MemberIdentity } from '../../../core/cluster/operation/identity.ts';
 import type { MemberTemplate, MemberTemplateRequest } from '../../../core/cluster/operation/member-host.ts';
 import { hostOf } from '../../../core/base/network/url.ts';
+import type { BundleSearch } from '../../backups/search-bundles.ts';
+import { accessDirectory } from '../../connect/agent/access-directory.ts';
 import { parseAddressListing, printAddressesScript } from '../../cluster/machine-networks.ts';
 import type { SshLogin } from '../../connect/ssh/logins.ts';
+import { findSavedCertificates, type SavedCertificates } from './saved-certificates.ts';
 
 export interface NewMachine {
   /** Its host name, and the names that its kubelet and its agent have. */
@@ -114,28 +117,47 @@ interface CertificateSource extends Pick<Placement, 'ssh' | 'target'> {
 
 /**
  * Checks that the machine will get certificates that are valid for it, unless it has its own.
+ * @param openBundles called only if no member's machine can supply them.
+ * @returns the certificates, if they have to come from the backups.
  * @throws {Failure} `authority-unusable`.
  */
-export async function assertCertificatesAvailable(
+export async function secureCertificates(
   { root }: Pick<SshLogin, 'root'>,
   { ssh, target, templateNode, template: { certificates, unavailablePairs = [] } }: CertificateSource,
-): Promise<void> {
+  openBundles: () => Promise<BundleSearch>,
+): Promise<SavedCertificates | undefined> {
   const authorities = certificates.filter(({ role }) => role === 'etcd-ca' || role === 'etcd-peer-ca');
   const keylessAuthorities = authorities.filter(({ facts }) => facts?.key !== 'matches');
   // With the keys, the plan issues whatever is missing.
-  if (keylessAuthorities.length === 0 || unavailablePairs.length === 0) return;
+  if (keylessAuthorities.length === 0 || unavailablePairs.length === 0) return undefined;
   const keyFiles = keylessAuthorities.map(({ file, keyFile }) => keyFile ?? `the key of ${file}`);
   const pairFiles = [...new Set(unavailablePairs.flatMap(({ certFile, keyFile }) => [certFile, keyFile]))];
   for (const files of [pairFiles, keyFiles]) {
     const { code } = await root.run(['/bin/sh', '-c', 'for file; do [ -f "$file" ] || exit 1; done', 'sh', ...files]);
-    if (code === 0) return;
+    if (code === 0) return undefined;
   }
+  const search = await openBundles();
+  const identities = authorities.flatMap(({ facts }) => facts?.identity ?? []);
+  const saved = await findSavedCertificates({ node: target, pairs: unavailablePairs, authorities: identities }, search);
+  if (saved !== undefined) return saved;
+  const wrongKeys = keylessAuthorities
+    .filter(({ hasKey }) => hasKey === true)
+    .map(({ file, keyFile }) => `${keyFile} on ${templateNode} is not the key of ${file}`);
   const hosts = [...new Set(unavailablePairs.flatMap((pair) => pair.hosts))].join(', ');
   throw refusalFailure({
     reason: 'authority-unusable',
     what: `cannot issue certificates for ${target}: no member's machine has the key of etcd's CA`,
-    why: `the certificates on ${templateNode} are not valid for ${hosts}, and only a recovery bundle from before the loss may contain that key`,
+    why: [
+      ...wrongKeys,
+      `the certificates on ${templateNode} are not valid for ${hosts}`,
+      ...(search.failures.length > 0
+        ? search.failures
+        : [`no backup has that key, or valid certificates of ${target}`]),
+    ].join('\n'),
     next: inLines([
+      search.failures.length === 0
+        ? undefined
+        : advise`to search the backups, put their age key into ${accessDirectory()} as a file that ends in .agekey, or enter it when this command asks at a terminal: $ kubectl etcd member replace ${target} --ssh ${ssh}`,
       advise`${nothingTouched}; if you have a copy of the key, put it on ${templateNode} as ${keyFiles.join(' and ')}, and run this command again`,
       advise`or issue certificates for ${hosts} from that CA elsewhere, and put them on ${target} as ${pairFiles.join(', ')}; then: $ kubectl etcd member replace ${target} --ssh ${ssh}`,
       'if the key is lost for good, first give the other members and the API servers a new CA with your installer',

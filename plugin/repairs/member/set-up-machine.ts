@@ -36,7 +36,8 @@ import { openOperationRefusals } from '../../safety/refusals.ts';
 import { fetchMemberTemplate } from './inspect-joining-node.ts';
 import { hasStackedPeer } from './kubeadm-join.ts';
 import { inspectMembers, filterMembersByNode, readMembership } from './membership.ts';
-import { assertCertificatesAvailable, inspectNewMachine, placeMember } from './new-machine.ts';
+import { secureCertificates, inspectNewMachine, placeMember } from './new-machine.ts';
+import { openClusterBundles, withSavedFiles } from './saved-certificates.ts';
 import { withOwnersByName } from './service-files.ts';
 import script from './set-up-service.sh';
 
@@ -93,11 +94,13 @@ export async function draftMachineSetup(setup: MachineSetup, sources: RepairSour
     { inspection, node, viaNode: viaNode.node, body: templateRequest },
     signal,
   );
-  await assertCertificatesAvailable(login, { ssh, target, templateNode, template });
+  const saved = await secureCertificates(login, { ssh, target, templateNode, template }, () =>
+    openClusterBundles(sources),
+  );
   const copiedText = isEtcdStaticPod
     ? ''
     : `etcd's programs, unit, configuration and certificates from ${templateNode}, and `;
-  const summary = `${ssh} gets ${copiedText}an agent. It takes the name ${target}, and receives the key of the agents' CA, which gives root on every control-plane node. Then the plan for the member is shown. Without --yes, nothing starts before you confirm it.`;
+  const summary = `${ssh} gets ${copiedText}an agent. It takes the name ${target}, and receives the key of the agents' CA, which gives root on every control-plane node. ${saved === undefined ? '' : `${saved.origin} `}Then the plan for the member is shown. Without --yes, nothing starts before you confirm it.`;
 
   const prepare = async ({ flags, context }: RunContext, currentSources: RepairSources) => {
     const { progress } = currentSources;
@@ -108,8 +111,9 @@ export async function draftMachineSetup(setup: MachineSetup, sources: RepairSour
       progress.state(`copying etcd's programs, unit and configuration from ${templateNode} to ${target}`);
       using session = await openSession(connection, getNodeByName(connection, templateNode), signal);
       const { bytes } = await session.stream(memberApi.service.request({ body: templateRequest }), signal);
+      const archive = withSavedFiles(readTar(bytes), saved?.files ?? new Map());
       const upload = runRemoteScript(login, {
-        ...withFiles(script, withOwnersByName(readTar(bytes), stateOf(templateNode)?.etcd?.dataDir ?? '')),
+        ...withFiles(script, withOwnersByName(archive, stateOf(templateNode)?.etcd?.dataDir ?? '')),
         argv: [],
         what: 'etcd could not be set up on this machine',
       });

@@ -49,7 +49,7 @@ await replace('repairs/member/inspect-joining-node.ts', { fetchMemberTemplate: (
 await replace('repairs/member/new-machine.ts', {
   inspectNewMachine: () => ({}),
   placeMember: () => ({}),
-  assertCertificatesAvailable: () => undefined,
+  secureCertificates: () => undefined,
 });
 jest.unstable_mockModule('../../../plugin/repairs/rebuild/prepare-rebuild.ts', () => ({
   prepareRebuild: () => ({ rebuild: { name: 'prod', backup: { snapshot: { revision: 1 } } }, lines: '' }),
