@@ -6,7 +6,7 @@ import type { RequirementOfKind } from '../../../core/cluster/operation/needs.ts
 import { pathExists } from '../../host/fs/paths.ts';
 import type { HostNode } from '../../host/fs/root.ts';
 import { listMachineAddresses } from '../../host/own-addresses.ts';
-import { findRuntimeSocket, isSocketListening } from '../../runtime/socket.ts';
+import { chooseSocket } from '../../runtime/socket.ts';
 import type { NodePreflightContext } from './node.ts';
 
 /**
@@ -65,9 +65,15 @@ export async function checkJoinable(
       `install ${argv[0]} 1.${minor} on the machine`,
     );
   }
-  const socket = await catchFailure(findRuntimeSocket(root));
-  if (socket instanceof Failure || !(await isSocketListening(socket))) {
+  const socket = await chooseSocket(need.socket, root);
+  if (socket.length === 0) {
     refuse('no container runtime is running', 'install and start the runtime that the other nodes use');
+  } else if (typeof socket !== 'string') {
+    refuse(`several container runtimes are running: ${socket.join(', ')}`, 'stop those that the kubelet must not use');
+  }
+  for (const path of need.kubeletPaths ?? []) {
+    if (await pathExists(await root.localPath(path))) continue;
+    refuse(`the machine lacks ${path}, which the other nodes' kubelets use`, 'provide it as on the other nodes');
   }
   if (root.isOwn && !listMachineAddresses().some((own) => own.address === address)) {
     refuse(`the machine does not have the address ${address}`, 'choose one with --peer-url https://ADDRESS:2380');

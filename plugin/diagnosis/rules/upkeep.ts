@@ -3,6 +3,7 @@ import { activeFences } from '../../../core/cluster/access/register.ts';
 import { activeNodeRecords } from '../../../core/cluster/access/register.ts';
 import { type Advice, splitLines } from '../../../core/base/errors/advice.ts';
 import { Failure, formatFailureSummary, isOneOf } from '../../../core/base/errors/failure.ts';
+import { emptyMachineStep } from '../../../core/base/errors/system-advice.ts';
 import { isMisconfigured } from '../../../core/base/protocol/control-plane.ts';
 import { recordedAdvice } from '../../../core/base/protocol/failure-record.ts';
 import type { NodeDetails } from '../../../core/base/protocol/inspection.ts';
@@ -191,9 +192,21 @@ export const fencedRule: Rule = (cluster) => {
         node: name,
         because: justifiedBy('data-differs', `operation ${fencedBy} left this node out`),
       }),
+      ...keptDataDiskSteps(name, cluster),
     ],
   }));
 };
+
+/** A reinstalled kubeadm node that has kept its data disk stays fenced, but has no kubelet with which to rejoin. */
+function keptDataDiskSteps(name: string, { nodeStates }: Cluster): Finding['commands'] {
+  const { noEtcd, bare } = nodeStates.find(({ node }) => node === name) ?? {};
+  const isKubeadm = nodeStates.some(({ etcd, apiServer }) => etcd?.host === 'static-pod' && apiServer !== undefined);
+  if (noEtcd?.reason !== 'etcd-not-found' || bare !== undefined || !isKubeadm) return [];
+  return [
+    { when: 'or, if it was reinstalled and has kept only its data', ...emptyMachineStep(name) },
+    { when: 'once it is empty', args: ['doctor', '--fix'] },
+  ];
+}
 
 /** Reports unfinished operations, because an open operation blocks all others. */
 export const unfinishedOperationRule: Rule = (cluster) => {

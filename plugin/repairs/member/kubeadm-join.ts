@@ -9,7 +9,10 @@ import { hostOf } from '../../../core/base/network/url.ts';
 import {
   adminConf,
   deleteTokenCommand,
+  joiningKubeletFlags,
+  joiningMarks,
   kubeadmJoinCommands,
+  mostSimilarAddress,
   urlAt,
   type JoinTemplate,
   type KubeadmJoin,
@@ -31,7 +34,13 @@ import { createPhase, planHeader, renderPhaseTable, type PlanOrigin } from '../.
 import type { OperationDraft } from '../../operation/propose.ts';
 import { newPlanOrigin } from '../drafts.ts';
 import { abandonedClusterIds, assertMayJoinEmpty } from './check-rejoin.ts';
-import { filterMembersByNode, readMembership, type MemberOnNode, type Membership } from './membership.ts';
+import {
+  filterMembersByNode,
+  otherNodesOfJoin,
+  readMembership,
+  type MemberOnNode,
+  type Membership,
+} from './membership.ts';
 import { memberRemovalPhase, watchPhases } from './plan-remove.ts';
 import { initialClusterEntry, planInitialClusterUpdate } from './update-initial-cluster.ts';
 
@@ -74,7 +83,10 @@ export async function draftKubeadmJoin(request: KubeadmJoinRequest): Promise<Ope
     cluster: inspection,
     consent: { abandonedClusterIds: abandonedClusterIds(membership, inspection) },
     lines: formatPlan(plan, join, membership),
-    warning: `This makes ${node} a control-plane node, and gives it the cluster's private keys.`,
+    warning: [
+      `This makes ${node} a control-plane node, and gives it the cluster's private keys.`,
+      ...outageWarnings(join, membership),
+    ].join('\n'),
   };
 }
 
@@ -100,13 +112,12 @@ async function describeJoin(request: KubeadmJoinRequest, membership: Membership)
       next: advise`${nothingTouched}; add --peer-url https://ADDRESS:2380`,
     });
   }
-  return { kind: 'kubeadm-join', from, template, name: node, address, member };
+  return { kind: 'kubeadm-join', from, template, name: node, address, addresses: ownAddresses, member };
 }
 
 /** Prefers the old member's address, and then the address that is most like the surviving node's. Pure. */
 export function chooseAddress(own: readonly string[], old: readonly string[], survivor: string): string | undefined {
-  const likeness = (address: string) => address.split('').findIndex((letter, index) => letter !== survivor[index]);
-  return own.find((address) => old.includes(address)) ?? own.toSorted((a, b) => likeness(b) - likeness(a))[0] ?? old[0];
+  return own.find((address) => old.includes(address)) ?? mostSimilarAddress(own, survivor) ?? old[0];
 }
 
 /** Asks the healthy members' nodes in turn, because one may lack a key or a working API server. */
@@ -142,7 +153,7 @@ export function planKubeadmJoin(
   const oldMembers = filterMembersByNode(members, node);
   const newMember = { name: node, peerUrls: [urlAt(address, '2380')], clientUrls: [urlAt(address, '2379')] };
   const finalMembers = [...members.filter((member) => !oldMembers.includes(member)), newMember];
-  const otherStates = inspection.nodeStates.filter((state) => state.node !== node && state.fencedBy === undefined);
+  const otherStates = otherNodesOfJoin(node, inspection, members);
   const update = planInitialClusterUpdate({
     id: origin.id,
     before: members,
@@ -195,17 +206,34 @@ function otherManifestsNotes({ from, name, template: { otherManifests } }: Kubea
   return otherManifests.map((file) => `${from} also runs ${file}: if ${name} needs that pod, add it yourself`);
 }
 
+/** A second voter is needed for the quorum from the moment that it is added. */
+export function outageWarnings({ name, template }: KubeadmJoin, { members }: Pick<Membership, 'members'>): string[] {
+  const otherVoters = members.filter(({ node, learner }) => node !== name && !learner);
+  if (template.addsVoter !== true || otherVoters.length > 1) return [];
+  return [
+    `This kubeadm adds no learner, so the cluster stops until etcd runs on ${name}. If it doesn't start, the cluster needs another recovery.`,
+  ];
+}
+
 function formatPlan(plan: Plan, join: KubeadmJoin, membership: Membership): string {
   const { name, from, address, template } = join;
   const otherFiles = template.files.filter(
     (file) => !/\/(?:(?:front-proxy-)?ca\.(?:crt|key)|sa\.(?:key|pub)|admin\.conf|manifests\/.*)$/.test(file),
   );
+  const { flags, dropped } = joiningKubeletFlags(join);
   const lines = [
     ...renderPhaseTable(plan),
     '',
     `${name} gets the PRIVATE KEYS of the cluster's CAs and service accounts from ${from}, as kubeadm needs them there.`,
     `It also gets the manifests of ${from}${otherFiles.length === 0 ? '' : `, and ${otherFiles.join(', ')}`}.`,
-    'Labels and taints that you gave the old Node are lost.',
+    ...(flags.size === 0
+      ? []
+      : [`Its kubelet gets these flags: ${[...flags].map(([flag, value]) => `--${flag}=${value}`).join(' ')}`]),
+    ...dropped.map((flag) => `warning: only what suits ${name} is kept of the kubelet's ${flag} on ${from}`),
+    template.marks?.[name] === undefined
+      ? 'The Node gets the labels and taints that the other control-plane Nodes share.'
+      : "The Node gets the old Node's labels and taints, except for those that describe the old machine.",
+    ...outageWarnings(join, membership).map((warning) => `warning: ${warning}`),
     ...membersElsewhere(join, membership).map(
       ({ peerUrls }) =>
         `warning: the old member was at ${peerUrls.join(', ')}: make sure that its machine is gone, or stays off`,
@@ -238,13 +266,15 @@ export async function reinstalledNodeAdvice(request: KubeadmJoinRequest): Promis
 export function stepsByHand(join: KubeadmJoin, hasOldMember: boolean): AdviceStep[] {
   const { name, from, template } = join;
   const archive = '/root/kubeadm-join.tar';
+  const kubectlFlags = ['--kubeconfig', adminConf, '--server', template.server];
+  const labels = Object.entries(joiningMarks(join)?.labels ?? {}).map((label) => label.join('='));
   const onNewNode = (step: AdviceStep) => ({ ...step, on: name });
   return [
     ...(hasOldMember ? [{ note: 'remove the old member', args: ['member', 'remove', name] }] : []),
     {
       on: from,
       note: 'delete the old Node',
-      run: nodeCommand`kubectl --kubeconfig ${adminConf} --server ${template.server} delete node ${name} --ignore-not-found`,
+      run: nodeCommand`kubectl ${kubectlFlags} delete node ${name} --ignore-not-found`,
     },
     {
       on: from,
@@ -253,7 +283,24 @@ export function stepsByHand(join: KubeadmJoin, hasOldMember: boolean): AdviceSte
     },
     { note: `move ${archive} from ${from} to ${name}, and leave no copy anywhere else` },
     onNewNode({ note: 'unpack them', run: nodeCommand`(umask 077 && tar -xkPf ${archive}) && rm ${archive}` }),
+    ...(template.addsVoter === true && template.etcdImage !== undefined
+      ? [
+          onNewNode({
+            note: "pull etcd's image, or the join may cost the quorum",
+            run: nodeCommand`crictl pull ${template.etcdImage}`,
+          }),
+        ]
+      : []),
     ...[...kubeadmJoinCommands(join), deleteTokenCommand].map(onNewNode),
+    ...(labels.length === 0
+      ? []
+      : [
+          {
+            on: from,
+            note: 'label the new Node',
+            run: nodeCommand`kubectl ${kubectlFlags} label --overwrite node ${name} ${labels}`,
+          },
+        ]),
     ...otherManifestsNotes(join).map((note) => ({ note })),
     { note: 'enroll its agent', args: ['install'] },
     { when: 'if the join fails, and before you print these steps again', ...emptyMachineStep(name) },

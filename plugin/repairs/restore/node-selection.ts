@@ -22,7 +22,7 @@ import { quorumSize } from '../../../core/cluster/view/majority.ts';
 import { isLoopback, hostOf } from '../../../core/base/network/url.ts';
 import type { InspectedNode } from '../../cluster/cluster.ts';
 import type { UnverifiedMember, UnverifiedMemberList } from '../../cluster/survivors/member-hints.ts';
-import { nodeAtUrls } from '../../connect/ssh/guess-destinations.ts';
+import { guessSshDestinations, nodeAtUrls } from '../../connect/ssh/guess-destinations.ts';
 import type { PresumedDeadNode } from '../../operation/assumptions.ts';
 import { canFenceReach, cutOffFollowUp, rejoinWithoutAgentAdvice } from '../../operation/fences.ts';
 import { bareMachineFollowUp } from './bare-machines.ts';
@@ -199,7 +199,7 @@ export function leftOutFollowUp(
   }
   return {
     what: `${node} was left out, and is fenced. When it returns and reaches another agent, its agent stops etcd and the API server, and leaves the old data untouched`,
-    next: advise`switch it on only while it can reach ${clusterNode.name}, or it starts with the old data; once it is back: $ kubectl etcd member rejoin ${node}`,
+    next: advise`switch it on only while it can reach ${clusterNode.name}, or it starts with the old data; once it is back: $ kubectl etcd member rejoin ${node}; if it is reinstalled instead: $ kubectl etcd doctor --fix --ssh ${guessSshDestinations([clusterNode, machine])}`,
   };
 }
 

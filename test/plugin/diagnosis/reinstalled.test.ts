@@ -4,6 +4,7 @@ import { emptyRegistry, fencesOfReplacedNode } from '../../../core/cluster/acces
 import type { NodeDetails } from '../../../core/base/protocol/inspection.ts';
 import type { InspectedNode } from '../../../plugin/cluster/cluster.ts';
 import { reportRemedy } from '../../../plugin/diagnosis/remedy.ts';
+import { nodeStateOf } from '../repairs/restore/facts.ts';
 import { diagnose } from './checked.ts';
 import { agentSilent, type Change, details, inDays, inspected, listed, member } from './inspections.ts';
 import { withWeighedRemedies } from './weighed.ts';
@@ -101,4 +102,18 @@ test('a bare machine comes back if only its fence shows that it had a member', (
   const access = { node: 'cp1', listening: true, register: { ...emptyRegistry, fences } };
   const { remedies } = diagnosisOf([running(0, ['member-1']), bare(1), bare(2)], [{ access }]);
   expect(remedies).toEqual(['member replace cp2 --ssh ssh-2']);
+});
+
+test('an empty machine that an agent of 0.4.0 keeps fenced has a remedy, for which --fix upgrades the agents', () => {
+  const { remedies } = diagnosisOf([running(0, ['member-1']), { ...bare(1), fencedBy: 'v-2345' }, bare(2)]);
+  expect(remedies.join()).toContain('member rejoin cp2');
+});
+
+test('a fenced kubeadm node that has kept only its data is told to set the data aside', () => {
+  const state = { workloads: [], obstacles: [] };
+  const { etcd, apiServer } = nodeStateOf('cp1');
+  const kubeadmNode = { member: member(0, ['cp1']), state: { ...state, node: 'cp1', etcd, apiServer } };
+  const { noEtcd } = unrecognized;
+  const reinstalled = { ...unrecognized, fencedBy: 'v-2345', state: { ...state, node: 'cp2', noEtcd } };
+  expect(diagnosisOf([kubeadmNode, reinstalled]).advice).toMatch(/kept only its data.*mv \/var\/lib\/etcd\/member/s);
 });

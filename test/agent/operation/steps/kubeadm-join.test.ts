@@ -1,7 +1,10 @@
 /** What the join does around kubeadm. test/e2e/reinstalled-node.test.ts runs the real one. */
 import { expect, test } from '@jest/globals';
+import { once } from 'node:events';
 import { mkdir } from 'node:fs/promises';
-import { joinMarkerOf } from '../../../../agent/inspect/needs/joinable.ts';
+import { createServer } from 'node:net';
+import { dirname } from 'node:path';
+import { checkJoinable, joinMarkerOf } from '../../../../agent/inspect/needs/joinable.ts';
 import { etcdFlagsOfUser, pathsInEtcdFlags } from '../../../../agent/operation/join-template.ts';
 import { closeJoin, kubeadmJoinStep } from '../../../../agent/operation/steps/kubeadm-join.ts';
 import type { ConnectedStepContext } from '../../../../agent/operation/steps/step.ts';
@@ -112,4 +115,25 @@ test("a member that would vote at once isn't added if etcd's image can't be pull
   const { failure, commands, left } = await attempt({}, 'apply', { ...exampleJoin, template });
   expect(failure).toMatchObject({ reason: 'machine-not-set-up', what: expect.stringContaining('runtime') });
   expect([commands.filter((command) => command.includes('kubeadm join')), left]).toEqual([[], {}]);
+});
+
+const [containerd, crio] = ['/run/containerd/containerd.sock', '/run/crio/crio.sock'];
+
+test.each<[string, sockets: string[], wanted: string | undefined, paths: string[], refusal: RegExp]>([
+  ["the survivor's runtime beside another", [containerd, crio], crio, [], /^$/],
+  ['only another runtime', [containerd], crio, [], /^$/],
+  ['two other runtimes', [containerd, crio], '/run/cri-dockerd.sock', [], /several container runtimes/],
+  ['no runtime', [], crio, [], /no container runtime/],
+  ['no file for a flag of its kubelet', [crio], crio, ['/etc/login.yaml'], /lacks \/etc\/login.yaml/],
+])('checks a machine with %s', async (_, sockets, socket, kubeletPaths, refusal) => {
+  await using host = await scratchRoot({});
+  await using servers = new AsyncDisposableStack();
+  for (const path of await Promise.all(sockets.map((each) => host.root.localPath(each)))) {
+    await mkdir(dirname(path), { recursive: true });
+    await once(servers.use(createServer((client) => client.destroy()).listen(path)), 'listening');
+  }
+  const need = { ...exampleJoin.template, need: 'joinable', address: '', operation: 'p-23456' } as const;
+  const context = { root: host.root, node: 'cp1', stateDirectory: '/none', run: () => Promise.resolve('v1.34.3') };
+  const refusals = await checkJoinable({ ...need, socket, kubeletPaths }, context);
+  expect(refusals.map(({ what }) => what).join()).toMatch(refusal);
 });

@@ -1,6 +1,7 @@
 import { afterEach, expect, jest, test } from '@jest/globals';
 import { Failure } from '../../../../core/base/errors/failure.ts';
-import { connectToAgentsCa } from '../../../../plugin/repairs/member/set-up-machine.ts';
+import { connectToAgentsCa, draftMachineSetup } from '../../../../plugin/repairs/member/set-up-machine.ts';
+import type { RepairSources } from '../../../../plugin/operation/propose.ts';
 import type { ClusterConnection } from '../../../../plugin/connect/agent/connection.ts';
 
 const demo = {
@@ -45,4 +46,13 @@ test('gives up after a while, and says how to enroll the machine without the API
 test("doesn't wait for or blame the API server if the agents have no pods", async () => {
   const reached = connectToAgentsCa({ ...ways, connect: () => Promise.resolve({ ...direct, hasNoPods: true }) });
   await expect(reached).rejects.toMatchObject({ reason: 'other-agents', next });
+});
+
+test('in a cluster without agents, a single machine in --ssh is refused with the advice to name the others', async () => {
+  const open = () => Promise.reject(new Failure({ reason: 'no-way-past-api-server', what: 'there is no access file' }));
+  const sources = { open, environment: { KUBECONFIG: '/none' }, signal: ways.signal } as unknown as RepairSources;
+  const setup = { command: 'replace', node: 'cp3', target: 'cp3', ssh: 'deploy@cp3', join: open } as const;
+  await expect(draftMachineSetup(setup, sources)).rejects.toMatchObject({
+    next: expect.stringContaining('kubectl etcd member replace cp3 --ssh deploy@NODE,deploy@cp3'),
+  });
 });

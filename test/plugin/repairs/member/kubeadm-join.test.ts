@@ -1,6 +1,6 @@
 import { expect, test } from '@jest/globals';
 import { kubeadmJoinCommands } from '../../../../core/cluster/operation/kubeadm-join.ts';
-import { chooseAddress } from '../../../../plugin/repairs/member/kubeadm-join.ts';
+import { chooseAddress, outageWarnings } from '../../../../plugin/repairs/member/kubeadm-join.ts';
 import { exampleJoin } from '../../../core/cluster/operation/example-join.ts';
 
 test.each([
@@ -26,3 +26,22 @@ test.each([
     expect(script.includes("https://10.0.0.1:6443|' /etc/kubernetes/kubelet.conf")).toBe(isMoved);
   },
 );
+
+test.each([
+  [true, ['cp2'], 1],
+  [true, ['cp1', 'cp2'], 1],
+  [true, ['cp2', 'cp3'], 0],
+  [false, ['cp2'], 0],
+])('with addsVoter %s and members on %s, the join has %d warnings of an outage', (addsVoter, nodes, count) => {
+  const members = nodes.map((node) => ({
+    node,
+    id: node,
+    name: node,
+    peerUrls: [],
+    clientUrls: [],
+    learner: false,
+    isHealthy: true,
+  }));
+  const join = { ...exampleJoin, template: { ...exampleJoin.template, addsVoter } };
+  expect(outageWarnings(join, { members })).toHaveLength(count);
+});
