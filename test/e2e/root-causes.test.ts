@@ -28,14 +28,6 @@ const outages: Readonly<Record<string, Outage>> = {
     named: /CRITICAL +cp1 has lost all certificates and keys in \/etc\/kubernetes\/pki[^]*as a result, quorum is lost/,
     follow: (report) => /cp -a.*/.exec(report)?.[0].replace('COPY', '/root/pki') ?? 'false',
   },
-  'a read-only data file system': {
-    injure: `systemctl stop kubelet; ${killAll}; sleep 1; cp -a /var/lib/etcd/member /root/
-      mount -t tmpfs -o size=2g,mode=700 none /var/lib/etcd; mv /root/member /var/lib/etcd/
-      mount -o remount,ro /var/lib/etcd; systemctl start kubelet`,
-    named:
-      /CRITICAL +etcd on cp1 cannot write to \/var\/lib\/etcd: its file system is mounted read-only\n +etcd exits: .*read-only/,
-    follow: (report) => /mount -o remount.*/.exec(report)?.[0] ?? 'false',
-  },
   'an encryption configuration without a kind': {
     injure: `printf '%s\\n' 'apiVersion: apiserver.config.k8s.io/v1' 'resources:' '- resources: [secrets]' '  providers:' \\
         '  - aescbc:' '      keys:' '      - name: one' '        secret: ${key}' '  - identity: {}' > ${encryption}
@@ -50,6 +42,15 @@ const outages: Readonly<Record<string, Outage>> = {
   },
 };
 
+const readOnlyDisk: Outage = {
+  injure: `systemctl stop kubelet; ${killAll}; sleep 1; cp -a /var/lib/etcd/member /root/
+      mount -t tmpfs -o size=2g,mode=700 none /var/lib/etcd; mv /root/member /var/lib/etcd/
+      mount -o remount,ro /var/lib/etcd; systemctl start kubelet`,
+  named:
+    /CRITICAL +etcd on cp1 cannot write to \/var\/lib\/etcd: its file system is mounted read-only\n +etcd exits: .*read-only/,
+  follow: (report) => /mount -o remount.*/.exec(report)?.[0] ?? 'false',
+};
+
 let user: Stranger;
 
 useOwnLab(
@@ -57,7 +58,10 @@ useOwnLab(
   (ready) => (user = ready),
 );
 
-for (const [title, { injure, named, follow }] of Object.entries(outages)) {
+/** A tmpfs is a problem of its own, which stays. */
+const criticalPattern = /^CRITICAL +(?! |a reboot of)/gm;
+
+function testOutage(title: string, { injure, named, follow }: Outage): void {
   testAll(
     `${title} gives one finding, whose steps repair the cluster`,
     async () => {
@@ -66,9 +70,9 @@ for (const [title, { injure, named, follow }] of Object.entries(outages)) {
       const others = await Promise.all([type(user, 'doctor', '-o', 'json'), type(user, 'status')]);
       await user.shell('cp1', follow(report));
       const fixed = await fix(user);
-      expect(fixed).not.toContain('CRITICAL');
+      expect(fixed).not.toMatch(criticalPattern);
       await expectKubectlWorks(user);
-      expect(report.match(/^CRITICAL/gm)).toHaveLength(1);
+      expect(report.match(criticalPattern)).toHaveLength(1);
       expect(report.split('\n').length).toBeLessThan(30);
       expect(report).not.toMatch(/free up|etcd (?:recover|restore)/);
       expect([report, ...others, fixed].join()).not.toContain(key.slice(0, 8));
@@ -76,6 +80,8 @@ for (const [title, { injure, named, follow }] of Object.entries(outages)) {
     storyMs,
   );
 }
+
+for (const [title, outage] of Object.entries(outages)) testOutage(title, outage);
 
 testAll(
   'the cluster stays up afterwards',
@@ -88,4 +94,7 @@ testAll(
   storyMs,
 );
 
-testEndsWhole(() => ({ lab: user.lab, run: user.rescue, cannotReboot: 'the data is on a tmpfs now' }));
+testEndsWhole(() => ({ lab: user.lab, run: user.rescue }));
+
+// Last, because it leaves the data on a tmpfs.
+testOutage('a read-only data file system', readOnlyDisk);

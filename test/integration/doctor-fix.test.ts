@@ -69,7 +69,8 @@ test('-o json lists the remedy, and with --fix also the commands that ran', asyn
   });
   const fixed = await scene.plugin('doctor', '--fix', '-o', 'json', ...confirmed);
   expect(JSON.parse(fixed.stdout)).toMatchObject({ quorum: { state: 'kept' }, ran: [start] });
-  expect(fixed.stderr).not.toContain('repaired nothing');
+  expect(JSON.parse(fixed.stdout)).toMatchObject({ whole: true, gaps: [] });
+  expect(fixed.stderr).toMatch(/^Made \d repairs?, and the cluster is whole/m);
   await scene.etcdctl('n1', ['put', '/after', 'x']);
 }, 60_000);
 

@@ -162,3 +162,13 @@ test("a component's error holds if the file was changed before the clock was set
   } as const;
   expect(await isErrorOutdated(exited, { root: host.root, node: 'cp1' })).toBe(false);
 });
+
+test.each([
+  ['working', true],
+  ['unready', false],
+] as const)('exits in a hook that waits for the quorum are over if the API server is now %s: %s', (state, isOver) => {
+  const error = 'PostStartHook "rbac/bootstrap-roles" failed: unable to initialize roles';
+  const restartLoop = { restarts: 3, endedBy: 'itself', livedMs: 60_000, error } as const;
+  const apiServer = componentOf('kube-apiserver', { state, restartLoop });
+  expect(isLoopCausedByDependency(apiServer, [componentOf('etcd'), apiServer])).toBe(isOver);
+});
