@@ -76,8 +76,9 @@ export async function findSavedCredentials(
     .filter(({ credentials }) => credentials !== undefined && credentials.kind !== 'node-file')
     .filter((definition) => definition.url === url)
     .filter(({ options }) => options.endpoint === (store.options?.endpoint ?? options.endpoint));
-  if (saved === undefined || others.some(({ options }) => options.endpoint !== saved.options.endpoint))
+  if (saved === undefined || others.some(({ options }) => options.endpoint !== saved.options.endpoint)) {
     return undefined;
+  }
   return { url, credentials: saved.credentials, options: saved.options };
 }
 

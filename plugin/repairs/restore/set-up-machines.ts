@@ -109,8 +109,9 @@ export async function draftEtcdMachineSetup(
     const other = await search.findMachine((files) =>
       stillFits(files, [bundle, ...savedFiles]) ? findSavedMachine(machine, [files]) : undefined,
     );
-    if (other === undefined)
+    if (other === undefined) {
       for (const failure of search.failures) context.terminal.note(`${machine.name}: ${failure}`);
+    }
     return other && { ...other.found, backup: other.backup };
   };
   const machines = (await Promise.all(candidates.map((candidate) => inspectMachine(candidate, findSaved)))).flat();
