@@ -18,6 +18,7 @@ export function snapshotKeySource(database: Database, options: ProgressOptions &
     async *withValues(listedKeys) {
       // The cast is safe, because the keys come from `keys`.
       for (const record of listedKeys as readonly KeyRecord[]) {
+        options.signal?.throwIfAborted();
         yield { ...record, value: await readValue(database, record) };
       }
     },

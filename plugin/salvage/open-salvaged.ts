@@ -11,11 +11,14 @@ export async function openSalvagedSnapshot(options: SnapshotReadInput): Promise<
   const { file, flags, context } = options;
   const { terminal, signal } = context;
   await using cleanup = new AsyncDisposableStack();
-  const isLocal = parseSnapshotLocation(file, flags.store).kind === 'file';
+  const location = parseSnapshotLocation(file, flags.store);
+  const isLocal = location.kind === 'file';
   const database = isLocal ? undefined : cleanup.use(await openSnapshot(options));
   using progress = new Progress(terminal, `salvaging ${file}`);
   const salvageContext = { ...options, resources: cleanup, progress };
-  const files = isLocal ? await openLocalSalvageFiles(file, salvageContext) : { name: file, database, log: undefined };
+  const files = isLocal
+    ? await openLocalSalvageFiles(location.file, salvageContext)
+    : { name: file, database, log: undefined };
   const salvageResult = await salvageWithProgress(files, salvageContext);
   const source = cleanup.use(
     await openFile(await writeTemporarySnapshot(salvageResult, cleanup, { progress, signal })),

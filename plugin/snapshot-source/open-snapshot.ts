@@ -29,11 +29,11 @@ export async function openSnapshot({
   const { terminal, signal } = context;
   await using cleanup = new AsyncDisposableStack();
   using progress = new Progress(terminal, `reading ${file}`);
-  const isFile = parseSnapshotLocation(file, flags.store).kind === 'file' && !(await isOwnStore(file));
+  const location = parseSnapshotLocation(file, flags.store);
   const storeContext = { flags, context, open: once(open) };
   const plainSnapshot = cleanup.use(
-    isFile
-      ? await toPlainSnapshotFile(file, { identity: flags.identity, storeContext, progress, terminal, signal })
+    location.kind === 'file' && !(await isOwnStore(location.file))
+      ? await toPlainSnapshotFile(location.file, { identity: flags.identity, storeContext, progress, terminal, signal })
       : await resolveLocalSnapshot(file, { flags, storeContext, progress }),
   );
   const source = cleanup.use(await openFile(plainSnapshot.file));

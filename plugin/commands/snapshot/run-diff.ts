@@ -154,7 +154,11 @@ async function compareSnapshots(from: OpenSnapshot, to: OpenSnapshot, diff: Diff
   const { terminal, signal } = context;
   terminal.note(`From ${from.title} (revision ${from.revision}) to ${to.title} (revision ${to.revision})`);
   progress.wait('comparing the snapshots');
-  const changes = changedKeys(from.keys, to.keys, { filter, shareHistory: false });
+  // Check the filter only after the last key, which is never reached if a pipe is closed early.
+  const changes = (async function* () {
+    yield* changedKeys(from.keys, to.keys, { filter, shareHistory: false });
+    filter.assertMatched(to.arguments);
+  })();
   const counters = {
     deleted: new KeyDiffCounter(flags),
     created: new KeyDiffCounter(flags),
@@ -173,7 +177,6 @@ async function compareSnapshots(from: OpenSnapshot, to: OpenSnapshot, diff: Diff
   } else for await (const { kind, key } of changes) counters[kind].add(key);
   await Promise.all([from.source.assertUnchanged(), to.source.assertUnchanged()]);
   progress.end();
-  filter.assertMatched(to.arguments);
   const [deleted, created, changed] = [counters.deleted.finish(), counters.created.finish(), counters.changed.finish()];
   if (format === 'json' || format === 'yaml') {
     const sideOf = ({ title, revision }: OpenSnapshot) => ({ file: title, revision });
