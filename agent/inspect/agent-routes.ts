@@ -38,8 +38,12 @@ const emptyAgentState: AgentState = {
 export function agentRoutes(etcd: LocalEtcdAccessor, node: string, agentState = emptyAgentState): Routes {
   const selectEtcd = (query: CommonQuery) => selectEtcdFromQuery(etcd, query);
   const selectCachedEtcd = (query: CommonQuery) => withCachedEtcd({ etcd: selectEtcd(query) }).etcd;
+  let lastJobSnapshot: AgentReport['lastJobSnapshot'];
   return [
-    route(agentApi.report, ({ query }) => buildAgentReport(selectCachedEtcd(query), node, agentState)),
+    route(agentApi.report, async ({ query }) => ({
+      ...(await buildAgentReport(selectCachedEtcd(query), node, agentState)),
+      lastJobSnapshot,
+    })),
 
     route(agentApi.members, async ({ query }) => {
       const localEtcd = selectCachedEtcd(query);
@@ -53,7 +57,12 @@ export function agentRoutes(etcd: LocalEtcdAccessor, node: string, agentState = 
       }
     }),
 
-    snapshotRoute(servedMemberOf(etcd, node)),
+    snapshotRoute(servedMemberOf(etcd, node), {
+      onSent: ({ caller, query }) => {
+        if (caller.by !== 'network' || caller.role !== 'backup' || query.etcd !== undefined) return;
+        lastJobSnapshot = { at: new Date().toISOString(), by: caller.name };
+      },
+    }),
 
     route(agentApi.keys, async ({ query, signal }) =>
       keysReply(await listAllKeys(selectEtcd(query), node, signal), node),

@@ -8,7 +8,7 @@ import type { Reason } from '../errors/reasons.ts';
 import { redactMessage } from '../text/redact.ts';
 import { watchedMember } from './former-members.ts';
 import { nodeName, operationId } from './names.ts';
-import { nonNegativeInt, hexId, sha256, quotedText } from './values.ts';
+import { isoTimeString, nonNegativeInt, hexId, sha256, quotedText } from './values.ts';
 
 /** The failures whose `why` quotes a log or a file, and so must be redacted. */
 const reasonsNeedingRedaction = new Set<Reason>([
@@ -193,6 +193,8 @@ export const agentReport = v.object({
   /** Non-fatal problems on this node that the user should fix, as sentences. */
   warnings: v.optional(v.array(v.string())),
   openOperation: v.optional(openOperation),
+  /** The last snapshot that a client with the backup role, such as a CronJob, has downloaded since the agent started. */
+  lastJobSnapshot: v.optional(v.object({ at: isoTimeString, by: v.string() })),
 });
 export type AgentReport = v.InferOutput<typeof agentReport>;
 

@@ -38,7 +38,7 @@ export function memberRoutes(member: MemberEndpoint, node: string): Routes {
   // A save needs no temporary copy, because the plugin checks the pages in the file that it writes anyway.
   const withScratch = { ...member, openScratch: (sizeBytes: number) => openScratchFile(tmpdir(), sizeBytes) };
   const routes: Routes = [
-    snapshotRoute(served(member), 'never'),
+    snapshotRoute(served(member), { compression: 'never' }),
     ...memberKeyRoutes(served(withScratch), () => Promise.reject(needsNodeFailure('decryption'))),
     ...memberMaintenanceRoutes(served(member)),
     route(agentApi.members, async () => {

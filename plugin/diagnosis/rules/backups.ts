@@ -31,13 +31,14 @@ export const noRecentSnapshotRule: Rule = (cluster) => {
     where: [],
     evidence: [
       ...(isUnscheduled && backupStatesOf(cluster).length > 0 ? ['no schedule takes backups'] : []),
+      ...jobEvidence(cluster),
       ...(backup === undefined
         ? []
         : [`the newest verified backup is ${formatAge(backupAgeMs)} old: ${backup.name} in ${backup.store}`]),
       newest === undefined
         ? 'no operation has left one on a node'
         : `the newest one the agents know of is ${formatAge(ageMs)} old: ${newest.path} on ${newest.name}`,
-      'agents know their own backups and what operations left on the nodes, but not files on your machine, or those of a CronJob',
+      'agents know their own backups and what operations left on the nodes, but not files on your machine',
     ],
     commands: [visibleSnapshotAdvice(cluster)],
   };
@@ -45,7 +46,22 @@ export const noRecentSnapshotRule: Rule = (cluster) => {
 
 function hasRecentSnapshot(cluster: Cluster): boolean {
   const { ageMs, backupAgeMs } = newestSnapshots(cluster);
-  return Math.min(ageMs, backupAgeMs) < dayMs;
+  return Math.min(ageMs, backupAgeMs, newestJobSnapshot(cluster)?.ageMs ?? Infinity) < dayMs;
+}
+
+/** The newest snapshot that a job with the backup role has downloaded. The agents don't see where the job stores it. */
+function newestJobSnapshot({ nodes, nowMs }: Cluster): { readonly ageMs: number; readonly text: string } | undefined {
+  const [newest] = nodes.flatMap(({ report }) => report?.lastJobSnapshot ?? []).sort((a, b) => (a.at < b.at ? 1 : -1));
+  if (newest === undefined) return undefined;
+  const ageMs = nowMs - Date.parse(newest.at);
+  return {
+    ageMs,
+    text: `the job ${newest.by} took a snapshot ${formatAge(ageMs)} ago; only the job knows whether it was stored`,
+  };
+}
+
+function jobEvidence(cluster: Cluster): string[] {
+  return [newestJobSnapshot(cluster)?.text ?? []].flat();
 }
 
 /** The newest snapshot that an operation has left on a node, and the newest backup in a store. */
@@ -98,7 +114,7 @@ export const backupProblemsRule: Rule = (cluster) => {
       rule: kind,
       where: nodes,
       what,
-      evidence: evidenceOf(problem, verdict, cluster.nowMs),
+      evidence: [...evidenceOf(problem, verdict, cluster.nowMs), ...(isUnscheduled ? jobEvidence(cluster) : [])],
       commands: [...(kind === 'backup-overdue' ? [{ args: ['schedule', 'status', name ?? ''] }] : []), ...steps],
     };
   });
