@@ -1,6 +1,6 @@
 /** Parses STORE and SNAPSHOT arguments. */
 import { existsSync } from 'node:fs';
-import { basename, dirname, isAbsolute, posix, sep } from 'node:path';
+import { basename, dirname, isAbsolute, join, posix, relative, sep } from 'node:path';
 import { advise, wrongUsageFailure, type Failure } from '../../core/base/errors/failure.ts';
 import { parseBackupFileName } from '../../core/data/snapshot/store-names.ts';
 import { isUrl, validateStoreName } from '../../core/backups/store/store-name.ts';
@@ -67,6 +67,11 @@ export function parseSnapshotLocation(argument: string, store: string | undefine
   }
   if (store !== undefined) {
     if (hasPathSeparator(snapshotRef)) {
+      // `snapshot list` names the backups in a local folder's subfolders by their relative paths.
+      const path = join(store, file);
+      const isInFolder = !isAbsolute(file) && !relative(store, path).startsWith('..') && existsSync(path);
+      if (isInFolder && parseStoreLocation(store).kind === 'url')
+        return parseSnapshotLocation(join(store, snapshotRef), undefined);
       throw badSnapshotNameFailure(snapshotRef, '--store needs a snapshot name, or latest');
     }
     return { kind: 'stored', storeLocation: parseStoreLocation(store), name: validateSnapshotName(snapshotRef) };

@@ -87,7 +87,7 @@ async function openSnapshotToCompare(snapshotRef: string, store: string | undefi
   const { context, progress, resources } = diff;
   const flags = omitUndefined({ ...diff.flags, store });
   progress.wait(`reading ${snapshotRef}`);
-  const { file, title, hasStaleManifest } = resources.use(
+  const { file, title, hasStaleManifest, moment } = resources.use(
     await resolveLocalSnapshot(snapshotRef, { flags, storeContext: diff, progress }),
   );
   const source = resources.use(await openFile(file));
@@ -100,6 +100,7 @@ async function openSnapshotToCompare(snapshotRef: string, store: string | undefi
   };
   return {
     title,
+    moment,
     source,
     revision: lastSnapshotRevision(await summarizeDatabase(database)),
     keys: snapshotKeySource(database, readOptions),
@@ -136,7 +137,7 @@ async function compareWithCluster(snapshot: OpenSnapshot, diff: Diff): Promise<v
     await snapshot.source.assertUnchanged();
   }
   progress.end();
-  if (format === 'json' || format === 'yaml') printResult(terminal, comparison, format);
+  if (format === 'json' || format === 'yaml') printResult(terminal, { ...comparison, moment: snapshot.moment }, format);
   else if (format === 'table') terminal.print(joinWithNewlines(restoreLines(comparison, diff)));
   warnIfReadMayBeStale(comparison.live, terminal);
 }
@@ -179,7 +180,7 @@ async function compareSnapshots(from: OpenSnapshot, to: OpenSnapshot, diff: Diff
   progress.end();
   const [deleted, created, changed] = [counters.deleted.finish(), counters.created.finish(), counters.changed.finish()];
   if (format === 'json' || format === 'yaml') {
-    const sideOf = ({ title, revision }: OpenSnapshot) => ({ file: title, revision });
+    const sideOf = ({ title, revision, moment }: OpenSnapshot) => ({ file: title, revision, moment });
     printResult(terminal, { from: sideOf(from), to: sideOf(to), deleted, created, changed }, format);
   } else if (format === 'table') {
     terminal.print(

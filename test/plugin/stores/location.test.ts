@@ -61,6 +61,8 @@ describe('SNAPSHOT', () => {
     ['s3://b/prod.db.json', undefined, 'bad-snapshot-name, 2'],
     ['s3://b/.part', undefined, 'bad-snapshot-name, 2'],
     ['s3://b/prod.db', 'offsite', 'bad-snapshot-name, 2'],
+    ['stores/location.test.ts', './test/plugin', '{kind:file,file:test/plugin/stores/location.test.ts}'],
+    ['../README.md', './test', 'bad-snapshot-name, 2'],
     ['prod.db', 'Off Site', 'bad-store-name, 2'],
   ])('parses the SNAPSHOT argument %j with --store %j', (given, store, expected) => {
     expect(told(() => parseSnapshotLocation(given, store))).toBe(expected);
