@@ -70,8 +70,9 @@ export function parseSnapshotLocation(argument: string, store: string | undefine
       // `snapshot list` names the backups in a local folder's subfolders by their relative paths.
       const path = join(store, file);
       const isInFolder = !isAbsolute(file) && !relative(store, path).startsWith('..') && existsSync(path);
-      if (isInFolder && parseStoreLocation(store).kind === 'url')
+      if (isInFolder && parseStoreLocation(store).kind === 'url') {
         return parseSnapshotLocation(join(store, snapshotRef), undefined);
+      }
       throw badSnapshotNameFailure(snapshotRef, '--store needs a snapshot name, or latest');
     }
     return { kind: 'stored', storeLocation: parseStoreLocation(store), name: validateSnapshotName(snapshotRef) };

@@ -1,6 +1,6 @@
 /** Works out which times a store can go back to, and when the cluster was restored or rebuilt. Pure. */
 import { isQuorumConfirmed, isSnapshotSuperseded } from '../../../core/data/snapshot/confirmed.ts';
-import { joinRanges, restorableRanges } from '../../../core/data/snapshot/increment/moments.ts';
+import { joinRanges, restorableRanges, type RestorableRange } from '../../../core/data/snapshot/increment/moments.ts';
 import { areRelated, isOfEarlierTimeline, sortByHistory } from '../../../core/data/snapshot/lineage.ts';
 import { isSameCluster, type SnapshotManifest } from '../../../core/data/snapshot/manifest.ts';
 import type { Catalog, ClusterSelector, StoredBackupChainFile } from './catalog.ts';
@@ -56,15 +56,13 @@ export function findRestorableTimes(
   }
   return groups.map((backups) => {
     const [{ name, manifest }] = backups;
-    // A chain never spans the folders of several nodes.
-    const folders = [...Map.groupBy(backups, ({ store }) => store).values()];
-    const ranges = joinRanges(folders.flatMap((folder) => restorableRanges(folder))).reverse();
+    const restores = restoresBetween(backups.map((backup) => backup.manifest));
     const hasNoBackupSince = cluster?.history !== undefined && isOfEarlierTimeline(manifest, cluster.history);
     const isRebuilt = Date.parse(cluster?.history?.rebuilt?.at ?? '') > Date.parse(manifest.time);
     return {
       cluster: { name: manifest.cluster.name, uid: manifest.cluster.uid ?? null },
       newest: name,
-      ranges: ranges.map(({ fromMs, toMs }) => ({
+      ranges: rangesOf(backups, restores).map(({ fromMs, toMs }) => ({
         from: new Date(fromMs).toISOString(),
         to: new Date(toMs).toISOString(),
       })),
@@ -72,10 +70,22 @@ export function findRestorableTimes(
         ...(hasNoBackupSince
           ? [{ kind: isRebuilt ? 'rebuild' : 'restore', after: manifest.time, before: null } as const]
           : []),
-        ...restoresBetween(backups.map((backup) => backup.manifest)),
+        ...restores,
       ],
     };
   });
+}
+
+/** Newest first. A range ends at each restore, however short that was. */
+function rangesOf(backups: readonly StoredBackupChainFile[], restores: readonly RestoreEvent[]): RestorableRange[] {
+  const eras = Map.groupBy(backups, ({ manifest }) => restores.filter(({ after }) => after < manifest.time).length);
+  return [...eras.values()]
+    .flatMap((era) => {
+      // A chain never spans the folders of several nodes.
+      const folders = [...Map.groupBy(era, ({ store }) => store).values()];
+      return joinRanges(folders.flatMap((folder) => restorableRanges(folder)));
+    })
+    .sort((a, b) => b.fromMs - a.fromMs);
 }
 
 /** @param manifests newest first. */

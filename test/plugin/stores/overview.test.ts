@@ -115,6 +115,15 @@ test.each<[title: string, later: Entry[], mark: string | undefined]>([
   expect(linesBelowMarks).toEqual(mark === undefined ? [] : [mark, '10:00', mark, '10:00']);
 });
 
+test('a range ends at a restore, even if the next backup follows at once', () => {
+  const next = backup('10:06', { time: '2026-11-20T10:05:00.400Z' }, { timeline: 2 });
+  expect(overview([next, first, full]).slice(1, 4)).toEqual([
+    expect.stringMatching(/^10:05:01Z .* 1 backup$/),
+    expect.stringMatching(/^-- restored/),
+    expect.stringMatching(/^10:00:00Z .* every second$/),
+  ]);
+});
+
 test('marks a restore that no backup has followed yet', () => {
   const history = { ...emptyHistory, writers: { [writer]: 1000 }, timeline: { number: 2 } };
   expect(overview([full], history)[1]).toBe('-- restored or recovered since the newest backup');
