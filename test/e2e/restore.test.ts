@@ -277,8 +277,9 @@ describe('restore', () => {
       await eventually(() => plugin(`snapshot get latest configmap/mistake -n ${before} ${fromStore}`));
 
       const undeleted = await plugin(`undelete configmap/wanted -n ${before} --at ${moment} ${fromStore} --dry-run`);
+      const plan = await plugin(`restore latest@${moment} ${fromStore} --dry-run -o json`);
       const ran = await plugin(`restore latest@${moment} ${fromStore} ${consent.join(' ')} -o json`);
-      const { moment: used } = JSON.parse(ran.stdout) as { moment: ResolvedMoment };
+      const { moment: used } = JSON.parse(plan.stdout) as { moment: ResolvedMoment };
       expect(used).toMatchObject({ snapshot: expect.stringMatching(/\.inc\.zst\.age@r\d+$/), olderBy: null });
       expect(undeleted.stderr).toContain(`Using configmaps/wanted as of revision ${used.revision}`);
       const names = await stage.kubectl('-n', before, 'get', 'configmaps', '-o', 'name');

@@ -22,7 +22,7 @@ export interface StoredSnapshot {
   readonly storedAt?: string | undefined;
 }
 
-/** The state that was found for a time or a revision. Part of the JSON output of `restore`. */
+/** The state that was found for a time or a revision. Part of a restore's plan in JSON. */
 export interface ResolvedMoment {
   /** The time with its zone, or `revision N`. */
   readonly requested: string;

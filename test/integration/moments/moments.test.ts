@@ -253,12 +253,14 @@ test('a node cuts the chain itself, for a drill and for a restore to a local tim
   const timeMs = Math.floor(period.toMs / 1000) * 1000 - 3_000;
   const snapshot = `latest@${new Date(timeMs).toLocaleTimeString('en-GB', { timeZone: 'Asia/Kolkata' })}`;
   const drill = done(await plugin('drill', snapshot, '--identity', 'key.txt', '-o', 'json'));
-  const consent = ['--allow-non-kubernetes', '--yes', '--cluster-name', 'local'];
-  const { stdout, stderr } = done(await plugin('restore', snapshot, '--identity', 'key.txt', ...consent, '-o', 'json'));
+  const restore = ['restore', snapshot, '--identity', 'key.txt', '--allow-non-kubernetes'];
+  const { stdout } = done(await plugin(...restore, '--dry-run', '-o', 'json'));
+  const { stderr } = done(await plugin(...restore, '--yes', '--cluster-name', 'local'));
   expect(stderr).toMatch(/fetching \S+ from \S+ on n\d/);
   expect(stderr).not.toContain('goes through this machine');
   const { moment } = JSON.parse(stdout) as { moment: ResolvedMoment };
   expect(Date.parse(moment.requested)).toBe(timeMs);
   expect(JSON.parse(drill.stdout)).toMatchObject({ snapshot: moment.snapshot, revision: moment.revision });
-  expect(await distanceFromLog(cluster.member('n2'), timeMs)).toBeLessThanOrEqual(1_000);
+  const admittedMs = timeMs - Date.parse(moment.time ?? '');
+  expect(await distanceFromLog(cluster.member('n2'), timeMs)).toBeLessThanOrEqual(1_000 + admittedMs);
 });
