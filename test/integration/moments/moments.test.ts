@@ -188,13 +188,6 @@ async function startRestored(snapshot: string) {
   return Object.assign(etcd, { directory: work, admittedMs: 1000 * Number(olderSeconds) });
 }
 
-test('each tick has one increment, even if it takes longer than the next agent waits', () => {
-  const ticks = increments().map(({ manifest }) => manifest.schedule?.tick);
-  expect(ticks).toEqual([...new Set(ticks)]);
-  const logs = cluster.members.map(({ directory }) => readFileSync(join(directory, 'agent.log'), 'utf8'));
-  expect(logs.join('')).not.toContain('already has a file');
-});
-
 testAll('the increments come from several agents, and some are merged', () => {
   expect(new Set(increments().map(({ manifest }) => manifest.node)).size).toBeGreaterThan(1);
   // The agents would delete these a quarter of an hour later.
@@ -228,6 +221,14 @@ test('a revision gives exactly the state after that write, and the output names 
   const [, name = ''] = /^Using revision \d+, as of \S+\+05:30 by the clock of n\d \((\S+@r\d+)\)$/m.exec(stderr) ?? [];
   await using etcd = await startRestored(name);
   expect((await readState(etcd)).state).toEqual(write?.state);
+});
+
+// Not the first case, because a second increment for the slow tick would need a few more seconds to appear.
+test('each tick has one increment, even if it takes longer than the next agent waits', () => {
+  const ticks = increments().map(({ manifest }) => manifest.schedule?.tick);
+  expect(ticks).toEqual([...new Set(ticks)]);
+  const logs = cluster.members.map(({ directory }) => readFileSync(join(directory, 'agent.log'), 'utf8'));
+  expect(logs.join('')).not.toContain('already has a file');
 });
 
 test('restore says under "Loses" how much older the closest state is', async () => {
