@@ -7,6 +7,7 @@
  * - `bridge`: the remote end of an exec stream.
  * - `share`: lets other nodes copy the program's archive during an upload.
  * - `check`: the chart's test.
+ * - `rehearse`: started by the agent, to run a scratch control plane.
  * - `relay`: started by the agent, to relay connections to a scratch API server.
  */
 import { readConfiguration } from './configuration.ts';
@@ -50,6 +51,8 @@ async function main(command: string): Promise<number> {
       else process.stderr.write(`error: ${text}\n`);
       return isHealthy ? 0 : 1;
     }
+    case 'rehearse':
+      return (await import('./in-place/scratch-control-plane.ts')).runScratchControlPlane();
     case 'relay':
       return (await import('./backup/open/relay.ts')).runApiServerSocketRelay(process.argv.slice(3));
     case '':

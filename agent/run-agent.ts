@@ -29,6 +29,7 @@ import type { AgentConfiguration } from './configuration.ts';
 import { doesEtcdKeepRestarting } from './control-plane/observe.ts';
 import { runKnownGoodConfigLoop } from './control-plane/save-known-good.ts';
 import { controlPlaneRoutes } from './control-plane/routes.ts';
+import { inPlaceRoutes } from './in-place/routes.ts';
 import { RaftLogPositionTracker } from './data-guard/log-position-tracker.ts';
 import { followDeclaration } from './declaration/start.ts';
 import { DistributionRestoreService } from './distributions/restore-service.ts';
@@ -219,6 +220,7 @@ function createRoutes(services: Services, allRoutes: () => Routes): Routes {
     ...controlPlaneRoutes(controlPlane, operations.nodeStateWith, (manifest) =>
       inspectDataWithManifest(inspectionDependencies, manifest),
     ),
+    ...inPlaceRoutes(controlPlane, inspectionDependencies),
     ...backupDiscoveryRoutes({ etcd: etcdEvenIfHeld(inspectionDependencies), node, root, stateDirectory }),
     ...keyRoutes({ etcd, node, root }),
     ...maintenanceRoutes({ etcd, node }),

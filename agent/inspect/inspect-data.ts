@@ -446,7 +446,7 @@ const uidTimeoutMs = 2_000;
  * @param isLive whether etcd responds. If so, the cluster's UID is omitted, because asking etcd for it is faster than
  * searching the files.
  */
-async function inspectDataCopy(
+export async function inspectDataCopy(
   folder: string,
   files: MemberDataPaths & { readonly database?: string },
   isLive: boolean,

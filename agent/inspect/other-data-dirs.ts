@@ -13,7 +13,10 @@ const maxManifests = 20;
  * The folders that earlier manifests name, and those with "etcd" in their name in the usual places and on other disks.
  * Every inspection searches these, so they exclude network file systems, which can hang.
  */
-export async function otherDataDirLocations(etcd: EtcdSetup, root: HostFilesystem): Promise<SearchLocation[]> {
+export async function otherDataDirLocations(
+  etcd: Pick<EtcdSetup, 'host' | 'source' | 'dataDir'>,
+  root: HostFilesystem,
+): Promise<SearchLocation[]> {
   // In local mode, treat the member's folder as the node's root directory.
   const rootFolder = etcd.host === 'process' ? posix.dirname(etcd.source) : '/';
   const mounts = parseMounts((await root.readTextIfExists('/proc/1/mountinfo')) ?? '');

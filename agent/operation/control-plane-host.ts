@@ -54,7 +54,9 @@ async function listStepTimeSpans({ store, node }: NodeOperationService): Promise
 }
 
 function filesWrittenBy(step: Step): readonly string[] {
-  if (step.kind === 'put-back-files') return step.files.map(({ path }) => path);
+  if (step.kind === 'put-back-files' || step.kind === 'exchange-configuration') {
+    return step.files.map(({ path }) => path);
+  }
   if (step.kind === 'replace-addresses') return step.files;
   if (step.kind !== 'start' && step.kind !== 'list-members') return [];
   return step.workloads.flatMap(

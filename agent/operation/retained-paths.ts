@@ -94,6 +94,18 @@ async function pathsOfStep(
       }));
     case 'put-back-files':
       return step.files.map(({ aside }) => ({ path: aside, what: `edited configuration of ${step.component}` }));
+    case 'exchange-configuration':
+      return step.files.flatMap(({ path, aside }) => {
+        const what = 'old configuration';
+        // Once the new files are in use, none of the old ones is the last of its kind, so list only their folders.
+        if (outcomeOf(operation) === 'done') {
+          return { path: aside.replace(new RegExp(`(/${plan.id}(?:/old)?)/.*`), '$1'), what };
+        }
+        return [
+          { path: aside, what, inPlaceOf: path },
+          { path: `${aside}.undone`, what: 'configuration that was rolled back' },
+        ];
+      });
     case 'stop':
       return step.workloads.flatMap(retainedConfigPaths);
     default:

@@ -143,7 +143,11 @@ function anyStateRoutes(
     ...coordinator.routesFor(operation),
     route(operationApi.get, () => coordinator.describe(operation)),
     route(operationApi.downloadFile, () => {
-      const steps = plan.phases.flatMap((phase) => phase.steps);
+      // Offer only what another node is to copy. A node's new configuration has its private keys.
+      const isCopied = allSteps(plan).some(
+        ({ does }) => does.kind === 'receive' && does.file === fileName && 'from' in does,
+      );
+      const steps = isCopied ? allSteps(plan) : [];
       const { file } = findReceiveStep(steps, fileName, node);
       return { headers: {}, bytes: readFileWithReusedBuffer(join(store.folderOf(plan.id), file)) };
     }),

@@ -35,6 +35,7 @@ const sizeByKind: Readonly<Record<Repair['kind'], Size>> = {
   remove: 'member',
   replace: 'member',
   readdress: 'addresses',
+  rebuild: 'new-cluster',
   recover: 'new-cluster',
   restore: 'new-cluster',
   salvage: 'new-cluster',

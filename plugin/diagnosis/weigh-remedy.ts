@@ -17,7 +17,7 @@ import { wouldCopyDoubtfulData } from './rules/same-data.ts';
 export function recreatesCluster(remedy: Repair, cluster: Cluster): boolean {
   const { quorum } = cluster;
   return (
-    ['recover', 'salvage', 'restore'].includes(remedy.kind) ||
+    ['recover', 'salvage', 'restore', 'rebuild'].includes(remedy.kind) ||
     (remedy.kind === 'readdress' && quorum !== 'kept' && cluster.nodes.length > 1)
   );
 }

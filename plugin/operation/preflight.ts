@@ -105,6 +105,7 @@ export async function checkApiServerSettings(
   signal: AbortSignal,
 ): Promise<Message[]> {
   if (plan.kind !== 'restore' && plan.kind !== 'certs-renew') return [];
+  if (allSteps(plan).some(({ does }) => does.kind === 'exchange-configuration')) return [];
   const startSteps = allSteps(plan).filter(
     ({ does }) => does.kind === 'start' && does.workloads.some(({ component }) => component === 'kube-apiserver'),
   );

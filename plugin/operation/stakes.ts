@@ -70,6 +70,7 @@ function componentsStoppedBy(step: Step): string[] {
       ...(step.workloads.some(isApiServer) ? leaderRoles : []),
     ];
   }
+  if (step.kind === 'exchange-configuration') return [...step.pods.map(({ component }) => component), 'the kubelet'];
   if (step.kind === 'restart-kubelet') return ['the kubelet'];
   if (step.kind === 'put-back-files') return [step.component];
   if (step.kind !== 'start-component' || step.isRunning !== true) return [];

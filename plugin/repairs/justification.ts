@@ -30,7 +30,8 @@ export interface JustificationByCommand {
   readonly recover: MemberLoss;
   readonly restore: MemberLoss;
   readonly salvage: MemberLoss;
-  readonly rebuild: 'data-missing' | 'machine-silent';
+  /** `not-serving` justifies only `--in-place`, which replaces the settings too, and proves itself by a rehearsal. */
+  readonly rebuild: 'data-missing' | 'machine-silent' | 'not-serving';
   /** `stray-member` means that the member has never started, or belongs to none of the nodes. */
   readonly remove: MemberLoss | 'stray-member';
   readonly replace: 'data-missing' | 'machine-silent';

@@ -32,6 +32,7 @@ export type Repair = Readonly<
       differentCluster?: OptionalString;
       dead?: OptionalNames;
     }
+  | { kind: 'rebuild'; dead?: OptionalNames; allowDataLoss?: true }
   | { kind: 'save'; node: string; file: string }
   | { kind: 'readdress'; addresses?: readonly (readonly [node: string, address: string])[]; ssh?: OptionalNames }
   | { kind: 'renew-workers'; ssh: readonly string[] }
@@ -82,6 +83,8 @@ export function repairArguments(repair: Repair): string[] {
         ...toFlags(repair, 'revision', 'exact', 'fillFrom', 'differentCluster', 'dead'),
       ];
     }
+    case 'rebuild':
+      return ['rebuild', '--in-place', ...toFlags(repair, 'dead', 'allowDataLoss')];
     case 'save':
       return ['snapshot', 'save', '--node', repair.node, repair.file];
     case 'readdress':

@@ -139,6 +139,9 @@ function effectsOfStep(step: Step): EffectKind[] {
       return step.startsEtcdOn === undefined ? ['correct-settings'] : ['correct-settings', 'start-on-own-data'];
     case 'draft-configuration':
       return ['correct-settings'];
+    case 'exchange-configuration':
+      // It has no guards of its own: the plan replaces the data too, and so has those of `replace-data`.
+      return ['correct-settings', 'correct-addresses', 'correct-certificates'];
     case 'replace-addresses':
       return ['correct-addresses'];
     case 'exchange-certificates':

@@ -131,10 +131,10 @@ async function readKey(
 }
 
 /** Restores an uploaded snapshot into the scratch cluster's data directory. @throws {Failure} `no-memory`, `disk-full`. */
-async function restoreUploadedSnapshot(
+export async function restoreUploadedSnapshot(
   upload: { readonly plain: AsyncIterable<Buffer>; readonly sizeBytes: number; readonly tool: EtcdRestoreTool },
-  cluster: ScratchCluster,
-  emit: (event: SnapshotOpenEvent) => void,
+  cluster: Pick<ScratchCluster, 'folder' | 'dataDir' | 'node' | 'root' | 'signal'>,
+  emit?: (event: SnapshotOpenEvent) => void,
 ): Promise<void> {
   const { plain, sizeBytes, tool } = upload;
   const { folder, dataDir, node, signal } = cluster;
@@ -146,7 +146,7 @@ async function restoreUploadedSnapshot(
   });
   const file = join(folder, 'snapshot.db');
   await writeDatabase({ plain, expectedBytes: sizeBytes, host: cluster, file, signal, onProgress: () => undefined });
-  emit({ event: 'progress', part: 'restore' });
+  emit?.({ event: 'progress', part: 'restore' });
   await buildDataDirFromSnapshot({
     ...scratchMember,
     tool,

@@ -107,7 +107,7 @@ async function requireMemory(neededBytes: number, { root, node }: HostNode): Pro
  * decrementing the last letter of its name, which keeps the names sorted. etcd then creates an empty bucket under the
  * old name.
  */
-async function hideLeaseAlarmAuthBuckets(scratchDatabase: string): Promise<void> {
+export async function hideLeaseAlarmAuthBuckets(scratchDatabase: string): Promise<void> {
   const lastLetterByOffset = new Map<number, number>();
   {
     await using source = await openFile(scratchDatabase);
@@ -205,7 +205,7 @@ async function withScratchApiServer<Result>(
 }
 
 /** The command that started this agent, without the agent's arguments. It may begin with a dynamic loader. */
-async function readAgentCommand(): Promise<readonly string[]> {
+export async function readAgentCommand(): Promise<readonly string[]> {
   const args = (await readFile('/proc/self/cmdline', 'utf8')).split('\0').slice(0, -1);
   return args.slice(0, args.length - (process.argv.length - 2));
 }

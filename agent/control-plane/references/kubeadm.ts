@@ -1,30 +1,18 @@
 /** What kubeadm would write on this node. */
-import { mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises';
-import { basename, dirname, join } from 'node:path';
+import { basename, dirname } from 'node:path';
 import { stringify } from 'yaml';
-import { hostSearchPath } from '../../../core/base/files/host-path.ts';
 import { hiddenPlaceholder } from '../../../core/base/text/harmless-values.ts';
 import type { NamedSettings } from '../../../core/base/protocol/configuration.ts';
 import { defaultManifestFolder } from '../../runtime/manifest-directory.ts';
 import type { HostWithCommandRunner } from '../component-state.ts';
-import { fileTypeOf } from '../configuration-files.ts';
 import { readNamedSettings } from './named-settings.ts';
+import { runKubeadmPhases } from './run-kubeadm.ts';
 
 export interface KubeadmInput {
   readonly clusterConfiguration: string;
   /** Where this node's API server is advertised. */
   readonly endpoint: { readonly address: string; readonly port: number };
 }
-
-/** kubeadm mounts each of these if the node has it. */
-const trustFolders = [
-  '/etc/pki',
-  '/etc/pki/ca-trust',
-  '/etc/pki/tls/certs',
-  '/etc/ca-certificates',
-  '/usr/share/ca-certificates',
-  '/usr/local/share/ca-certificates',
-];
 
 /**
  * Reads the API server's advertised endpoint from kubeadm's annotation, which stays correct even if someone has broken
@@ -37,58 +25,25 @@ export function advertisedEndpoint(manifests: readonly string[]): KubeadmInput['
 }
 
 /**
- * Runs the node's kubeadm without a network, and with an empty temporary folder as its root directory.
- * @param kubeletProgram minikube keeps kubeadm beside the kubelet, in a folder that is on no PATH.
+ * Has the node's kubeadm write the manifests, without touching the real ones.
  * @returns the manifests by component; none if kubeadm is missing or rejects the configuration.
  */
 export async function generateManifests(
   { clusterConfiguration, endpoint }: KubeadmInput,
-  { root, node, run }: HostWithCommandRunner,
+  host: HostWithCommandRunner,
   kubeletProgram = '',
 ): Promise<ReadonlyMap<string, string>> {
   const initConfiguration = stringify({
     apiVersion: readNamedSettings(clusterConfiguration, 'yaml')?.get('apiVersion'),
     kind: 'InitConfiguration',
     localAPIEndpoint: { advertiseAddress: endpoint.address, bindPort: endpoint.port },
-    nodeRegistration: { name: node, criSocket: 'unix:///unused.sock' },
+    nodeRegistration: { name: host.node, criSocket: 'unix:///unused.sock' },
   });
-  const tempFolder = await mkdtemp(join(await root.localPath('/run'), 'kubectl-etcd-kubeadm-'));
-  try {
-    const tempFolderOnHost = `/run/${basename(tempFolder)}`;
-    // Only the temporary root has a file of this random name. A kubeadm that ignored --rootfs would find no
-    // configuration, and exit before it could overwrite the real manifests.
-    const configPath = `/${basename(tempFolder)}.yaml`;
-    await writeFile(join(tempFolder, configPath), `${initConfiguration}---\n${clusterConfiguration}`);
-    for (const folder of trustFolders) {
-      if ((await fileTypeOf(root, folder)) === 'folder') await mkdir(join(tempFolder, folder), { recursive: true });
-    }
-    const searchPath = [hostSearchPath, ...(kubeletProgram.startsWith('/') ? [dirname(kubeletProgram)] : [])];
-    // Clear the environment, because kubeadm would copy our proxy variables into the manifests.
-    const sandboxCommand = ['timeout', '8', 'unshare', '--net', 'env', '-i', `PATH=${searchPath.join(':')}`];
-    const runPhase = (...args: string[]) =>
-      run([
-        ...sandboxCommand,
-        'kubeadm',
-        'init',
-        'phase',
-        ...args,
-        '--rootfs',
-        tempFolderOnHost,
-        '--config',
-        configPath,
-      ]);
-    await Promise.allSettled([runPhase('control-plane', 'all'), runPhase('etcd', 'local')]);
-    const manifests = new Map<string, string>();
-    for (const name of (await root.namesIn(tempFolderOnHost + defaultManifestFolder)) ?? []) {
-      manifests.set(
-        basename(name, '.yaml'),
-        await root.readText(`${tempFolderOnHost}${defaultManifestFolder}/${name}`),
-      );
-    }
-    return manifests;
-  } finally {
-    await rm(tempFolder, { recursive: true, force: true });
-  }
+  const configuration = `${initConfiguration}---\n${clusterConfiguration}`;
+  const phases = ['control-plane all', 'etcd local'];
+  const { files } = await runKubeadmPhases({ configuration, phases, kubeletProgram, timeoutSeconds: 8 }, host);
+  const manifests = [...files].filter(([path]) => dirname(path) === defaultManifestFolder);
+  return new Map(manifests.map(([path, bytes]) => [basename(path, '.yaml'), bytes.toString()]));
 }
 
 /**

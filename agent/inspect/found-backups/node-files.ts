@@ -72,7 +72,7 @@ export async function openPlainDatabase(
  * Creates a check for whether an untrusted user can write to a canonical path, or replace it through a parent folder.
  * This matters because anyone who can tamper with a snapshot controls the cluster once it is restored.
  */
-function createWritableCheck(
+export function createWritableCheck(
   trustedUids: ReadonlySet<number>,
   root: HostFilesystem,
 ): (path: string) => Promise<boolean> {

@@ -50,11 +50,15 @@ export function backupDiscoveryRoutes(dependencies: FinderDependencies & HostNod
 
     route(backupDiscoveryApi.read, async ({ query }) => {
       const { kind, path } = await resolveBackupPath(query.path, dependencies);
-      const chunks =
-        kind === 'file' ? readFileInChunks(await root.localPath(path)) : streamMemberArchive(path, dependencies);
-      return { headers: {}, bytes: encodeAsBlockStream(chunks, node) };
+      if (kind !== 'file') return streamDataFolder(path, dependencies);
+      return { headers: {}, bytes: encodeAsBlockStream(readFileInChunks(await root.localPath(path)), node) };
     }),
   ];
+}
+
+/** The reply that carries a `member` folder. It ends with a failure if the files change meanwhile. */
+export function streamDataFolder(memberDir: string, host: HostNode) {
+  return { headers: {}, bytes: encodeAsBlockStream(streamMemberArchive(memberDir, host), host.node) };
 }
 
 /** Accepts a file, a data directory, its `member` folder or its database. @throws {Failure} `snapshot-not-found`, `data-in-use`. */

@@ -6,6 +6,7 @@ import { compactStep } from './compact.ts';
 import { defragmentStep } from './defragment.ts';
 import { disarmAlarmsStep } from './disarm.ts';
 import { swapInStagedCertificatesStep, swapInStagedFilesStep } from './exchange-certificates.ts';
+import { exchangeConfigurationStep } from './exchange-configuration.ts';
 import { swapDataDirStep, dryRunDataSwapStep } from './exchange.ts';
 import { fenceNodesStep, unfenceNodeStep } from './fence.ts';
 import { copyCaFromPeerStep } from './fetch-authority.ts';
@@ -44,6 +45,7 @@ const drivers: { readonly [Kind in StepKind]: StepDriver<Kind> | StepDriverWitho
   rehearse: dryRunDataSwapStep,
   stop: stopWorkloadsStep,
   exchange: swapDataDirStep,
+  'exchange-configuration': exchangeConfigurationStep,
   fence: fenceNodesStep,
   'lift-fence': unfenceNodeStep,
   'set-aside': moveOldMemberDataStep,

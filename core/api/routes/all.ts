@@ -10,6 +10,7 @@ import { controlPlaneApi } from './control-plane.ts';
 import type { EndpointAddress } from './endpoint.ts';
 import { fetchApi } from './fetch.ts';
 import { forwardingApi } from './forwarding.ts';
+import { inPlaceApi } from './in-place.ts';
 import { inspectionApi } from './inspection.ts';
 import { installerApi } from './installer.ts';
 import { keyApi } from './keys.ts';
@@ -33,6 +34,7 @@ const groups = [
   drillApi,
   fetchApi,
   forwardingApi,
+  inPlaceApi,
   inspectionApi,
   installerApi,
   keyApi,

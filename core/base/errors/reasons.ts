@@ -76,7 +76,8 @@ export const reasons = [
   'no-compaction-known', 'no-member-to-spare', 'no-member-writes', 'no-quorum', 'quorum-lost', 'settings-rejected',
   'unknown-revision', 'unknown-setting', 'would-lose-quorum',
   // Rebuilding
-  'backup-incomplete', 'etcd-not-started', 'machine-not-ready', 'machine-not-set-up', 'no-cluster',
+  'backup-incomplete', 'copies-differ', 'no-copy', 'rehearsal-failed',
+  'etcd-not-started', 'machine-not-ready', 'machine-not-set-up', 'no-cluster',
   'node-not-registered', 'pki-unusable', 'records-not-updated',
   // Members
   'address-in-manifest', 'another-member-down', 'authority-foreign', 'authority-withheld', 'host-not-supported',

@@ -46,6 +46,7 @@ function connectionsOf(step: Step): readonly Connection[] {
 /** Steps after which a member has other certificates or addresses. Today's errors may be what they repair. */
 const reconfiguringKinds: ReadonlySet<StepKind> = new Set([
   'exchange-certificates',
+  'exchange-configuration',
   'exchange-files',
   'issue-certificates',
   'fetch-authority',

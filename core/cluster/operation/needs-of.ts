@@ -104,6 +104,7 @@ const needsByKind: {
     ];
   },
   'replace-addresses': ({ files }) => files.map((file) => ({ need: 'replaceable', file })),
+  'exchange-configuration': ({ files }) => files.flatMap(({ path }) => newFileNeeds({ file: path })),
   'put-back-files': ({ files }) => files.flatMap(({ path }) => newFileNeeds({ file: path })),
   // These steps only talk to etcd, an API server or systemd, or write a few bytes to the agent's state. Their
   // connections to etcd are in connections-of.ts.

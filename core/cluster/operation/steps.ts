@@ -393,6 +393,21 @@ const putBackFilesStep = v.object({
   ),
   reloadsUnits: v.boolean(),
 });
+/**
+ * Stops the control plane, and replaces its files with those in `file`, which a `receive` step has brought. A file that
+ * has no new content is only set aside.
+ */
+const exchangeConfigurationStep = v.object({
+  kind: v.literal('exchange-configuration'),
+  file: operationFileName,
+  pods: v.array(workload),
+  /** `staysAside` is set for a manifest that undo must not put back. See `startsAgain` in the `stop` step. */
+  files: v.array(
+    v.object({ path: absolutePath, aside: absolutePath, existed: v.boolean(), staysAside: v.optional(v.boolean()) }),
+  ),
+  /** The kubelet's state before, to which undo returns. */
+  kubelet: v.picklist(['working', 'failing', 'stopped']),
+});
 /** Restarts a unit, or ends the back-off of a static pod. */
 const startComponentStep = v.object({
   kind: v.literal('start-component'),
@@ -404,6 +419,7 @@ const startComponentStep = v.object({
 
 export const step = v.variant('kind', [
   putBackFilesStep,
+  exchangeConfigurationStep,
   startComponentStep,
   memberUpdateStep,
   replaceAddressesStep,

@@ -11,6 +11,7 @@ import { parseOutputFormat } from '../../report/output.ts';
 import { checkRemedies } from '../../diagnosis/fix/check-remedies.ts';
 import { describeEnding } from '../../diagnosis/fix/ending.ts';
 import { printEnding } from '../../operation/ending.ts';
+import { withLastResort } from '../../diagnosis/fix/last-resort.ts';
 import { applyRemedies } from '../../diagnosis/fix/fix.ts';
 import type { DoctorFlags } from './flags.ts';
 import { capturingTerminal, createRepairer } from '../../diagnosis/fix/repairer.ts';
@@ -47,7 +48,8 @@ export async function runDoctor(input: Input): Promise<ExitCode> {
   const diagnoseAndCheck = async () => {
     const result = await diagnoseAgain();
     const isForCaller = fixResult !== undefined;
-    return { ...result, findings: await checkRemedies(result.findings, result.inspection, { repairer, isForCaller }) };
+    const findings = await checkRemedies(result.findings, result.inspection, { repairer, isForCaller });
+    return { ...result, findings: isForCaller ? findings : await withLastResort({ ...result, findings }, repairer) };
   };
   const showPreview = (result: DiagnosisResult) => context.terminal.note(renderPreview(result.findings));
   const { inspection, findings } = await diagnoseUntilStable(

@@ -1,6 +1,7 @@
 import {
   allowUnsignedFlag,
   consentFlags,
+  multiValueFlag,
   dryRunFlag,
   encryptToFlag,
   ageIdentityFlag,
@@ -18,6 +19,10 @@ export const rebuildFlags = {
     field: 'from',
   },
   ...sshFlag('Machines of the new control plane, and any workers: root@cp1,root@worker1'),
+  '--in-place': "Use the cluster's own machines and, without --snapshot, the best copy of its data",
+  '--dead <nodes>': multiValueFlag('With --in-place: nodes that are powered off for good'),
+  '--different-cluster <name>': 'With --in-place: allow the data of this other cluster',
+  '--allow-data-loss': 'With --in-place and --yes: go on although writes, keys or settings are lost',
   ...savedFileFlags,
   '--new-keys': 'With --yes: allow a new CA even if there are signs that the old keys were saved',
   '--endpoint <host:port>': 'New address of the API servers; default: the old one',

@@ -3,6 +3,7 @@ import { hostname } from 'node:os';
 import {
   advise,
   refusalFailure,
+  wrongUsage,
   wrongUsageFailure,
   type ExitCode,
   type Failure,
@@ -10,6 +11,7 @@ import {
 import { checkRecipients } from '../../../core/backups/seal/age-header.ts';
 import type { UnconnectedInput } from '../../connect/context.ts';
 import { proposeRebuild } from '../../repairs/rebuild/rebuild.ts';
+import { toFlags } from '../../repairs/repair.ts';
 import { validateConfirmationFlags } from '../../report/ask.ts';
 import { omitUndefined } from '../../../core/base/encoding/defined.ts';
 import { connectToMachines } from '../../deliver/machines/connect.ts';
@@ -21,6 +23,10 @@ import { parseEndpointFlag, parseFromFlag } from './parse-flags.ts';
 
 export async function runRebuild({ flags, context }: UnconnectedInput<RebuildFlags>): Promise<ExitCode> {
   validateConfirmationFlags(flags);
+  const [inPlaceFlag] = toFlags(flags, 'dead', 'differentCluster', 'allowDataLoss');
+  if (inPlaceFlag !== undefined) {
+    throw wrongUsage(`${inPlaceFlag} needs --in-place`, 'add --in-place, or omit that flag');
+  }
   const { from: snapshotSource, encryptTo } = flags;
   const destinations = flags.ssh?.length ? flags.ssh : [hostname()].filter(isLocalDestination);
   if (snapshotSource === undefined || destinations.length === 0) throw missingArgumentsFailure();
@@ -39,7 +45,7 @@ function missingArgumentsFailure(): Failure {
     reason: 'wrong-usage',
     what: 'rebuild needs a backup and machines',
     why: 'you can omit --ssh only as root on a new machine that has kubeadm and a kubelet',
-    next: advise`$ kubectl etcd rebuild --snapshot s3://BUCKET/PREFIX --ssh root@cp1,root@cp2,root@cp3`,
+    next: advise`$ kubectl etcd rebuild --snapshot s3://BUCKET/PREFIX --ssh root@cp1,root@cp2,root@cp3\nor, on the cluster's own machines: $ kubectl etcd rebuild --in-place`,
   });
 }
 

@@ -17,6 +17,7 @@ import { formatFileTimestamp } from '../../report/units.ts';
 import type { Effect } from '../../safety/effects.ts';
 import { askPlanner, checkRemedies } from './check-remedies.ts';
 import { assertStillBest, diagnoseWhenSettled } from './diagnose-again.ts';
+import { findLastResort } from './last-resort.ts';
 import type { Repairer } from './repairer.ts';
 import { protocolNumber } from '../../../core/base/protocol/protocol-number.ts';
 
@@ -63,6 +64,17 @@ export async function applyRemedies(fixContext: FixContext): Promise<FixResult> 
         const refusal = await upgradeAgents?.();
         if (refusal !== undefined) return { ...(await resultOf(look, history, fixContext)), refusal };
         upgradeAgents = undefined;
+        continue;
+      }
+      const isLastResortLeft =
+        step.does === 'stop' && attemptsIn(history).every(({ remedy }) => remedy.kind !== 'rebuild');
+      const lastResort = isLastResortLeft
+        ? await findLastResort(look, fixContext.repairer, fixContext.flags)
+        : undefined;
+      if (lastResort !== undefined) {
+        const end = await runLastResort(lastResort, look, fixContext);
+        if (end instanceof Failure) return { ...(await resultOf(look, history, fixContext)), refusal: end };
+        history.push({ ...look, end });
         continue;
       }
       if (step.does === 'stop' || step.does === 'refuse') {
@@ -139,7 +151,7 @@ function describeWayOn(error: unknown): string {
  * @throws {Failure} `not-confirmed`.
  */
 async function announceRemedy(
-  { remedy, refused }: Extract<Step, { remedy: Remedy }>,
+  { remedy, refused }: Pick<Extract<Step, { remedy: Remedy }>, 'remedy' | 'refused'>,
   { findings, inspection }: DiagnosisResult,
   { flags, context, terminal }: FixContext,
 ): Promise<void> {
@@ -179,6 +191,17 @@ async function saveSafetySnapshot(cluster: Cluster, fixContext: FixContext): Pro
   }
 }
 
+/** @returns the refusal, if there is one. It is the diagnosis, or lists the copies to choose from. */
+async function runLastResort(remedy: Remedy, look: Look, fixContext: FixContext): Promise<Round['end'] | Failure> {
+  const problem = look.findings.find(({ severity }) => severity === 'critical')?.what ?? '';
+  const findings = look.findings
+    .slice(0, 1)
+    .map((finding) => ({ ...finding, what: `${problem}, and no smaller repair is left`, remedies: [remedy] }));
+  await announceRemedy({ remedy, refused: [] }, { ...look, findings }, fixContext);
+  const end = await runRemedy(remedy, look.inspection, fixContext);
+  return typeof end !== 'string' && end.failure?.exit === exitCode.refused ? end.failure : end;
+}
+
 /** @returns `outdated` if the remedy changed nothing, because the facts that justified it no longer hold. */
 async function runRemedy(remedy: Remedy, inspection: Cluster, fixContext: FixContext): Promise<Round['end']> {
   const clusterName = inspection.identity.name;
@@ -195,7 +218,8 @@ async function runRemedy(remedy: Remedy, inspection: Cluster, fixContext: FixCon
   // confirm that it is still faulty.
   const replacesRunningMember = remedy.kind === 'rejoin' && assumptions.length === 0;
   const recheck = async (effects: readonly Effect[]) => {
-    if (recreatesCluster(remedy, inspection) || replacesRunningMember) {
+    // A rebuild checks for itself that no API server has come back.
+    if (remedy.kind !== 'rebuild' && (recreatesCluster(remedy, inspection) || replacesRunningMember)) {
       await assertStillBest(remedy, effects, inspection, fixContext);
     }
     if (remedy.prevents === true) assertRenewalStillAllowed(await fixContext.inspectAndDiagnose());
@@ -213,6 +237,9 @@ async function runRemedy(remedy: Remedy, inspection: Cluster, fixContext: FixCon
     terminal.note(`${formatRemedyCommand(remedy)} was not run: ${outcome.message}`);
     return 'outdated';
   }
-  terminal.note(`${formatRemedyCommand(remedy)} failed: ${outcome.message}`);
+  // The refusal of the last resort ends the report.
+  if (remedy.kind !== 'rebuild' || outcome.exit !== exitCode.refused) {
+    terminal.note(`${formatRemedyCommand(remedy)} failed: ${outcome.message}`);
+  }
   return { remedy, failure: outcome, hasTimedOut: performance.now() - startMs > assumedTimeoutMs };
 }

@@ -61,8 +61,8 @@ export function createRepairer({
       consent: { isStrict: true },
       assumes: remedyAssumptions(repair, cluster),
     };
-    // With `--fix`, read the nodes again, because we will act on the answer.
-    const cachedCluster = flags.fix === true ? undefined : cluster;
+    // With `--fix`, read the nodes again, because we will act on the answer. A rebuild is rehearsed only when it runs.
+    const cachedCluster = flags.fix === true && repair.kind !== 'rebuild' ? undefined : cluster;
     const proposal = await propose(repair, cluster, {
       ...sources,
       cachedCluster,
@@ -129,6 +129,8 @@ async function propose(repair: Repair, { deadNodes }: Cluster, sources: RepairSo
       return (await import('../../repairs/restore/restore.ts')).proposeRestore(repair, sources);
     case 'salvage':
       return (await import('../../repairs/salvage/salvage.ts')).proposeSalvage(repair, sources);
+    case 'rebuild':
+      return (await import('../../repairs/in-place/in-place.ts')).proposeInPlace(repair, sources);
     case 'readdress':
       return (await import('../../repairs/readdress/readdress.ts')).proposeReaddress(repair, sources);
     case 'renew':

@@ -6,7 +6,8 @@ import { defaultDataDir } from '../../../core/base/protocol/node-data.ts';
 import { restartKubeletCommand } from '../../../core/base/text/shell.ts';
 import { type Cluster, type ReachableNode, reachableNodes } from '../../cluster/cluster.ts';
 import { guessSshDestinations } from '../../connect/ssh/guess-destinations.ts';
-import { drasticStep, justifiedBy } from '../../repairs/justification.ts';
+import { justifiedBy } from '../../repairs/justification.ts';
+import { repairStep } from '../../repairs/repair.ts';
 import { formatFileTimestamp } from '../../report/units.ts';
 import type { Finding, Rule } from '../finding.ts';
 
@@ -44,14 +45,13 @@ function joinAgainSteps(node: ReachableNode, { nodes }: Cluster): Advice[] {
 function bringBackSteps(node: ReachableNode, what: string, cluster: Cluster): Advice[] {
   const file = `${node.name}-${formatFileTimestamp(new Date(cluster.nowMs))}.db`;
   const folder = formatNodeFileUrl(node.name, `${node.earlierData?.dataDir ?? defaultDataDir}/member`);
-  const flags = ['--snapshot', file, '--ssh', guessSshDestinations([node])];
   return [
     { note: "first save etcd's data, and copy the file to another machine", args: ['salvage', folder, '--to', file] },
     ...putBackSteps(node),
     {
       when: 'if you have no copy',
-      note: 'set up the control plane with new keys',
-      ...drasticStep('rebuild', flags, justifiedBy('data-missing', what)),
+      note: 'set up the control plane anew, with new keys unless they turn up on the nodes or in a backup',
+      ...repairStep({ kind: 'rebuild', dead: cluster.deadNodes, because: justifiedBy('not-serving', what) }),
     },
   ];
 }

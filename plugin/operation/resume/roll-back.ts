@@ -57,6 +57,7 @@ const undoTexts: Readonly<Partial<Record<StepKind, string>>> = {
   'replace-addresses': 'put the files with the old addresses back',
   'exchange-certificates': 'put the old certificates back',
   'exchange-files': 'put the old certificates and kubeconfigs back',
+  'exchange-configuration': 'put the old configuration back; keep the new one beside it',
   'put-back-files': 'put the replaced files back',
   'draft-configuration': "remove etcd's new configuration",
   'record-settings': 'put the old settings back into kubeadm-config',

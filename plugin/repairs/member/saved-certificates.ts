@@ -34,7 +34,7 @@ export interface NeededCertificates {
 }
 
 /** Searches all of the cluster's stores. */
-export async function openClusterBundles(sources: RepairSources): Promise<BundleSearch> {
+export async function openClusterBundles(sources: RepairSources, identity?: readonly string[]): Promise<BundleSearch> {
   const { environment, signal, prompts, resources, access: flags = {} } = sources;
   const open = once(sources.open);
   const note: NonNullable<typeof prompts>['note'] = (message) => prompts?.note(message);
@@ -44,7 +44,7 @@ export async function openClusterBundles(sources: RepairSources): Promise<Bundle
   const known = await catchFailure(loadKnownStores(storeContext));
   return await BundleSearch.open(known instanceof Failure ? [] : known.stores.map(toResolvedStore), {
     storeContext,
-    identities: await loadDecryptionKeys(undefined, context),
+    identities: await loadDecryptionKeys(identity, context),
     isOfCluster: (manifest) => isSameCluster(manifest.cluster, cluster),
     resources,
   });

@@ -73,7 +73,14 @@ function collectSiblingKeys(
   const keys = new Map([
     ['ca.crt', isSavedCaCurrent ? readSibling('ca.crt') : Buffer.from(ca.toString())],
     ['ca.key', key],
+    ...readOtherKeys(readSibling, now),
   ]);
+  return { folder, keys, expiresAt: (isSavedCaCurrent ? savedCa : ca).validToDate };
+}
+
+/** The usable keys of a PKI folder, other than the cluster's CA. Leaves out a CA that has expired at `now`. */
+export function readOtherKeys(readSibling: (name: string) => Buffer, now: Date): Map<string, Buffer> {
+  const keys = new Map<string, Buffer>();
   for (const name of ['front-proxy-ca', 'etcd/ca']) {
     const certificate = tryParseCertificate(readSibling(`${name}.crt`));
     if (
@@ -95,7 +102,7 @@ function collectSiblingKeys(
         : Buffer.from(serviceAccountPublicKey),
     );
   }
-  return { folder, keys, expiresAt: (isSavedCaCurrent ? savedCa : ca).validToDate };
+  return keys;
 }
 
 function diagnoseMissingCaKey(files: SavedFiles['files'], caIdentities: readonly string[]): KeySearch {

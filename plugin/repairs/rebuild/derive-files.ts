@@ -4,7 +4,7 @@ import { parseBundledPod } from '../../../core/backups/bundle/bundled-pod.ts';
 import { bundleIndexPath } from '../../../core/backups/bundle/contents.ts';
 import type { BundleFiles } from '../../../core/backups/bundle/missing-items.ts';
 import { isConfigurationMount } from '../../../core/backups/bundle/other-files.ts';
-import { issueKeyPair } from '../../../core/cluster/certificates/issue-pair.ts';
+import { type IssuedKeyPair, issueKeyPair } from '../../../core/cluster/certificates/issue-pair.ts';
 import { sharedKeyFiles, type ClusterKeys } from './cluster-keys.ts';
 import { controlPlaneComponents, listBundledStaticPods } from './machine-files.ts';
 import type { StaticPod } from '../../../core/data/kubernetes/mirror-pods.ts';
@@ -128,17 +128,22 @@ function findSavedFile(path: string, savedFiles: BundleFiles, expectedPath: stri
  */
 export function withClusterKeys(files: BundleFiles, keys: ClusterKeys, cluster: ClusterInSnapshot): BundleFiles {
   const { pki } = readBackedUpNode(files, cluster);
-  const { boundSubjects = [] } = cluster;
-  const commonName = 'kube-apiserver-kubelet-client';
-  const group = boundSubjects.includes('kubeadm:cluster-admins') ? 'kubeadm:cluster-admins' : 'system:masters';
-  const organizations = boundSubjects.includes(commonName) ? [] : [group];
-  const { certificate } = issueKeyPair({
-    authority: { certificate: String(keys.files.get('ca.crt')), key: String(keys.files.get('ca.key')) },
-    profile: { commonName, organizations, dnsNames: [], ipAddresses: [], usages: ['client'] },
-  });
+  const { certificate } = issueKubeletClient(keys, cluster);
   return new Map([
     ...files,
     ...[...keys.files].map(([name, bytes]) => [`${pki}/${name}`, bytes] as const),
     [`${pki}/apiserver-kubelet-client.crt`, Buffer.from(certificate)],
   ]);
+}
+
+/** The API server's client certificate for kubelets, with a subject that the cluster's role bindings allow. */
+export function issueKubeletClient(keys: Pick<ClusterKeys, 'files'>, cluster: ClusterInSnapshot): IssuedKeyPair {
+  const { boundSubjects = [] } = cluster;
+  const commonName = 'kube-apiserver-kubelet-client';
+  const group = boundSubjects.includes('kubeadm:cluster-admins') ? 'kubeadm:cluster-admins' : 'system:masters';
+  const organizations = boundSubjects.includes(commonName) ? [] : [group];
+  return issueKeyPair({
+    authority: { certificate: String(keys.files.get('ca.crt')), key: String(keys.files.get('ca.key')) },
+    profile: { commonName, organizations, dnsNames: [], ipAddresses: [], usages: ['client'] },
+  });
 }

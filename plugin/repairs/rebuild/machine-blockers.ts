@@ -165,7 +165,7 @@ function blockersOf(machine: Machine, requirements: MachineRequirements): Blocke
     blockers.push({
       what: 'this machine already has files of a control plane',
       why: `${leftoverFiles[0] ?? ''}${leftoverFiles.length === 1 ? '' : ` and ${leftoverFiles.length - 1} more`}`,
-      next: advise`to see what runs there: $ kubectl etcd doctor --ssh ${machine.destination}; after a fresh kubeadm init, use restore instead; ${{ when: 'to use it as a new machine', ...emptyMachineStep(machine.destination) }}`,
+      next: advise`to see what runs there: $ kubectl etcd doctor --ssh ${machine.destination}; if it is one of the cluster's own machines, add --in-place; after a fresh kubeadm init, use restore instead; ${{ when: 'to use it as a new machine', ...emptyMachineStep(machine.destination) }}`,
     });
   }
   const busyPorts = [oldNode.port, 2379, 2380, 2381, 10257, 10259].filter((port) => ports.has(port));

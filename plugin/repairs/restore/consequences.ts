@@ -55,6 +55,8 @@ export interface RestoreFindings extends RestoreSurvey, RestoreTargets {
   readonly revisionBump: ReturnType<typeof chooseRestoreRevisionBump>;
   readonly dataLoss: DataLossDocument;
   readonly addressChange?: EndpointChange | undefined;
+  /** See `RestoreRequest`. */
+  readonly isComplete?: boolean | undefined;
   readonly clusterApi?: ClusterApiOwner | undefined;
 }
 
@@ -83,7 +85,9 @@ export function assessConsequences(findings: RestoreFindings, salvagedNode: stri
   const { bump, warnings: bumpWarnings } = findings.revisionBump;
 
   const memberCount = nodes.length + leftOut.length;
-  const losesNothing = hasAllAcknowledgedWrites(snapshot.manifest?.salvaged, { nodeStates, memberCount, salvagedNode });
+  const losesNothing =
+    findings.isComplete ??
+    hasAllAcknowledgedWrites(snapshot.manifest?.salvaged, { nodeStates, memberCount, salvagedNode });
   const originWarning = snapshotOriginWarning(evidence);
   const replacedNodes = nodes.map(({ name }) => name).filter((name) => name !== salvagedNode);
   const restoredStates = [...nodes.map(({ nodeState }) => nodeState), ...apiServerNodes];

@@ -66,6 +66,8 @@ export interface RestoreRequest extends SnapshotSourceFlags {
   readonly salvagedNode?: string | undefined;
   /** Set if the snapshot was saved from one of the members a moment ago. */
   readonly isJustSaved?: boolean;
+  /** Whether the snapshot has every acknowledged write, if the caller has compared it with the nodes' data. */
+  readonly isComplete?: boolean;
 }
 
 /**
@@ -95,7 +97,7 @@ export async function draftRestore(
   return await inspectAndPlan(request, await openSnapshot(request, planningContext));
 }
 
-async function openSnapshot(request: RestoreRequest, planningContext: PlanningContext): Promise<RestoreContext> {
+export async function openSnapshot(request: RestoreRequest, planningContext: PlanningContext): Promise<RestoreContext> {
   const { context, open, resources, progress, consent, signal } = planningContext;
   const selectionFlags = parseNodeSelection({ nodes: request.nodes, dead: request.dead ?? [] });
   progress.wait(`reading ${request.snapshot}`);
@@ -129,7 +131,7 @@ interface RestoreContext extends PlanningContext {
   readonly keys: SortedKeys;
 }
 
-async function inspectAndPlan(
+export async function inspectAndPlan(
   request: RestoreRequest,
   restoreContext: RestoreContext,
 ): Promise<OperationDraft | Refusal> {
@@ -172,7 +174,7 @@ async function planFromSurvey(
     (await findClusterApiOwner(connection, inspection.nodeStates, signal)) ??
     (verdict.owner === 'another' ? undefined : snapshot.clusterApi);
   const addressChange = await findAddressChange(snapshot.server, survey, signal);
-  const changes = { revisionBump, dataLoss, clusterApi, addressChange };
+  const changes = { revisionBump, dataLoss, clusterApi, addressChange, isComplete: request.isComplete };
   const findings = { ...survey, ...targets, snapshot: upload.facts, ...changes };
   const consequences = assessConsequences(findings, request.salvagedNode);
   const { originWarning, publication, losses, uncomparedLosses, whyNothingIsLost } = consequences;

@@ -132,7 +132,7 @@ export async function draftSalvage(request: SalvageRequest, planningContext: Pla
 }
 
 /** Saves a running member's database, with its history, to a temporary file. */
-async function saveHistory(
+export async function saveHistory(
   requestedNode: string | undefined,
   { open, resources, progress, signal }: PlanningContext,
 ): Promise<{ readonly node: string; readonly file: string }> {

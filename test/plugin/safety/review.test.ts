@@ -165,6 +165,7 @@ describe('the effects of', () => {
     ['draft-configuration', {}, 'correct-settings cp1'],
     ['replace-addresses', {}, 'correct-addresses cp1'],
     ['exchange-certificates', {}, 'correct-certificates cp1'],
+    ['exchange-configuration', {}, 'correct-settings cp1, correct-addresses cp1, correct-certificates cp1'],
     ['exchange-files', {}, 'correct-certificates cp1'],
     ['issue-certificates', { pairs: [{}, { issuedOn: 'cp2' }] }, 'issue-certificates cp1, issue-certificates cp2'],
     ['issue-kubeconfigs', { kubeconfigs: [{}, { signedBy: {} }] }, 'issue-certificates cp1'],

@@ -117,7 +117,7 @@ const findDeletions = (source: ts.SourceFile) => collect(source, (node) => textO
 const harmlessDeletions: Readonly<Record<string, string>> = {
   'core/base/errors/system-advice.ts: kubeadm reset --skip-phases=remove-etcd-member':
     'skips the phase that deletes the data, and follows a copy of the keys',
-  'agent/operation/steps/kubeadm-join.ts: kubeadm reset --force --skip-phases=preflight,remove-etcd-member --cert-dir VALUE':
+  'agent/operation/steps/kubeadm-join.ts: kubeadm reset --force --skip-phases=preflight,remove-etcd-member VALUE':
     'undoes our own join, and skips that phase too',
   'plugin/distributions/k0s.ts: k0s reset': 'runs only if the data has been copied',
   'agent/operation/fence-enforcer.ts: rm /etc/systemd/system/VALUE.d/99-kubectl-etcd-stopped.conf && systemctl daemon-reload && systemctl start VALUE':

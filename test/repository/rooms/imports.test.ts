@@ -134,7 +134,13 @@ describe('rooms', () => {
   });
 
   test('only plugin/report and the entry points write to standard output and standard error', () => {
-    const entryPoints = ['agent/http/bridge.ts', 'agent/install/keeper.ts', 'agent/main.ts', 'agent/run-agent.ts'];
+    const entryPoints = [
+      'agent/http/bridge.ts',
+      'agent/in-place/scratch-control-plane.ts',
+      'agent/install/keeper.ts',
+      'agent/main.ts',
+      'agent/run-agent.ts',
+    ];
     const writers = files.filter((file) => /process\.std(out|err)\.write|console\.(log|error|warn)/.test(read(file)));
     expect(writers.filter((file) => !within(file, 'plugin/report')).sort()).toEqual(entryPoints);
   });

@@ -232,6 +232,9 @@ const table: { readonly [Kind in StepKind]: Row<Kind> } = {
       reason: 'settings-rejected',
     },
   ],
+  'exchange-configuration': [
+    'exchange-configuration.test.ts: overwrites neither the original nor a file that has appeared since the plan',
+  ],
   'put-back-files': [
     {
       when: 'etcd would start on an empty directory',

@@ -1,0 +1,60 @@
+/** Finds every etcd data folder on this node. etcd's manifest may be missing, or may name the wrong one. */
+import { stat } from 'node:fs/promises';
+import { join } from 'node:path';
+import { readTakenTime } from '../../core/backups/survey/taken-time.ts';
+import { catchFailure, Failure } from '../../core/base/errors/failure.ts';
+import { openFile } from '../../core/base/files/source.ts';
+import type { DataFolder } from '../../core/base/protocol/in-place.ts';
+import { defaultDataDir } from '../../core/base/protocol/node-data.ts';
+import { Database } from '../../core/data/bbolt/database.ts';
+import { findLockHolderPid } from '../host/fs/lock-holder.ts';
+import type { HostFilesystem } from '../host/fs/root.ts';
+import { backupLocations } from '../inspect/found-backups/locations.ts';
+import { createWritableCheck } from '../inspect/found-backups/node-files.ts';
+import { searchLocationsForBackups } from '../inspect/found-backups/search.ts';
+import { inspectDataCopy } from '../inspect/inspect-data.ts';
+import { otherDataDirLocations } from '../inspect/other-data-dirs.ts';
+import { defaultManifestFolder } from '../runtime/manifest-directory.ts';
+import type { LocalEtcdAccessor } from '../setups/local-etcd.ts';
+
+/** Describing a folder reads up to 200 MB of its log, so only the most recently written folders are described. */
+const maxFolders = 10;
+/** The time that copying a running etcd's folder may take before it reaches the database. */
+const copyDelayMs = 15_000;
+
+export async function findDataFolders(
+  etcd: Pick<LocalEtcdAccessor, 'find'>,
+  root: HostFilesystem,
+): Promise<DataFolder[]> {
+  const found = await catchFailure(etcd.find());
+  const usual = { host: 'static-pod', source: `${defaultManifestFolder}/etcd.yaml`, dataDir: defaultDataDir } as const;
+  const setup = found instanceof Failure ? usual : found.etcd;
+  const locations = [
+    ...backupLocations(setup, 'set-aside'),
+    ...(await otherDataDirLocations(setup, root)),
+    ...backupLocations(undefined, 'everywhere'),
+  ];
+  const search = { root: root.cached(), ownMember: undefined, isCandidate: () => false };
+  const { candidates } = await searchLocationsForBackups(locations, search);
+  const etcdUser = (await root.stat(setup.dataDir).catch(() => undefined))?.uid ?? 0;
+  const isWritableByOthers = createWritableCheck(new Set([0, process.getuid?.() ?? 0, etcdUser]), root);
+  const folders: DataFolder[] = [];
+  for (const { path } of candidates.slice(0, maxFolders)) {
+    const member = await root.localPath(path);
+    folders.push({
+      ...(await inspectDataCopy(path, { member, wal: join(member, 'wal') }, false)),
+      isInUse: (await findLockHolderPid(join(member, 'snap/db'), root)) !== undefined,
+      isOriginal: await isOriginal(join(member, 'snap/db')).catch(() => false),
+      isOpenToOthers: await isWritableByOthers(`${path}/snap/db`),
+    });
+  }
+  return folders;
+}
+
+/** A copy is created after the last write in it. The file that etcd itself wrote to is older than that write. */
+async function isOriginal(file: string): Promise<boolean> {
+  const { birthtimeMs } = await stat(file);
+  await using source = await openFile(file);
+  const lastWriteMs = Date.parse((await readTakenTime(await Database.open(source))) ?? '');
+  return birthtimeMs > 0 && birthtimeMs + copyDelayMs < lastWriteMs;
+}

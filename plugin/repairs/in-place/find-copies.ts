@@ -1,0 +1,130 @@
+/** Asks the nodes for every copy of the data, and turns the chosen one into a snapshot. */
+import { newestVerifiedRestorePoint } from '../../../core/backups/assess.ts';
+import { likelyTimeMs } from '../../../core/backups/survey/choose.ts';
+import { backupName } from '../../../core/backups/survey/describe.ts';
+import { inPlaceApi } from '../../../core/api/routes/in-place.ts';
+import { backupDiscoveryApi } from '../../../core/api/routes/node-files.ts';
+import { catchFailure, Failure } from '../../../core/base/errors/failure.ts';
+import { formatNodeFileUrl } from '../../../core/base/protocol/found-backups.ts';
+import type { SalvageResult } from '../../../core/data/salvage/salvage.ts';
+import type { Cluster } from '../../cluster/cluster.ts';
+import { askAgent } from '../../connect/agent/ask-agents.ts';
+import { type ClusterConnection, getNodeByName, openBulkTransferSession } from '../../connect/agent/connection.ts';
+import type { PlanningContext } from '../../operation/propose.ts';
+import { salvageWithProgress } from '../../salvage/open-salvage-files.ts';
+import { writeSalvagedSnapshot } from '../../salvage/write-salvaged.ts';
+import { streamFileFromAgent } from '../../snapshot-files/node-input.ts';
+import { PrivateTempDirectory } from '../../snapshot-files/private-folder.ts';
+import { unpackSalvageFiles } from '../../snapshot-files/unpack-salvage-files.ts';
+import { loadDecryptionKeys } from '../../snapshot-source/identities.ts';
+import { saveHistory } from '../salvage/salvage.ts';
+import { copyOfFolder, type DataCopy, type FolderOnNode } from './copies.ts';
+
+const searchTimeoutMs = 60_000;
+
+/** @throws {Failure} if a node can't be searched, because it may have the best copy. */
+export async function findCopies(
+  nodes: readonly string[],
+  { connection, cluster }: { readonly connection: ClusterConnection; readonly cluster: Cluster },
+  signal: AbortSignal,
+): Promise<DataCopy[]> {
+  const { uid: installedUid } = cluster.identity;
+  const onNodes = await Promise.all(
+    nodes.map(async (node): Promise<DataCopy[]> => {
+      const [agent, timeoutMs] = [getNodeByName(connection, node), searchTimeoutMs];
+      const query = { scope: 'everywhere', clusterUids: [installedUid ?? []].flat() } as const;
+      const { folders, replacedAt = '' } = await askAgent(
+        connection,
+        agent,
+        { ...inPlaceApi.folders.request(), timeoutMs },
+        signal,
+      );
+      const search = { ...backupDiscoveryApi.search.request({ query }), timeoutMs };
+      const snapshots = (await askAgent(connection, agent, search, signal)).backups.flatMap((backup) => {
+        const { kind, verdict, identity, isOpenToOthers } = backup;
+        if (kind !== 'file' || verdict.state !== 'intact') return [];
+        const [ref, time] = [formatNodeFileUrl(node, backupName(backup)), new Date(likelyTimeMs(backup)).toISOString()];
+        const { clusterUid: uid, revision } = verdict;
+        return { ref, uid, createdAt: identity?.clusterCreatedAt, revision, time, isOpenToOthers };
+      });
+      // Files that were deleted while etcd has them open are in no folder.
+      const { own, detached } = cluster.nodeStates.find((state) => state.node === node)?.data ?? {};
+      const isDeleted = own !== undefined && detached !== undefined && detached.folder === undefined;
+      const openFiles = isDeleted ? [{ ...own, isInUse: true, isOriginal: true, isOpenToOthers: false }] : [];
+      const copies = [...[...openFiles, ...folders].map((folder) => copyOfFolder({ ...folder, node })), ...snapshots];
+      return copies.map((copy) => ({ ...copy, isLeftBehind: copy.time < replacedAt }));
+    }),
+  );
+  const stored = newestVerifiedRestorePoint(cluster.nodes.flatMap(({ backups }) => backups ?? []));
+  if (stored === undefined) return onNodes.flat();
+  const { name: ref, store, revision, time } = stored;
+  return [...onNodes.flat(), { ref, store, uid: installedUid, revision, time, isOpenToOthers: false }];
+}
+
+export interface OpenedCopy {
+  readonly copy: DataCopy;
+  /** What `restore` takes. */
+  readonly snapshot: string;
+  /** False if the copy is damaged, so that some objects are lost or uncertain. */
+  readonly isExact: boolean;
+}
+
+/** Opens the first of these equal copies that isn't damaged, or else the first that can be salvaged. */
+export async function openBestCopy(
+  copies: readonly DataCopy[],
+  cluster: Cluster,
+  planningContext: PlanningContext,
+): Promise<OpenedCopy> {
+  const outcomes: (OpenedCopy | Failure)[] = [];
+  for (const copy of copies) {
+    const outcome = await catchFailure(openCopy(copy, cluster, planningContext));
+    planningContext.signal.throwIfAborted();
+    if (!(outcome instanceof Failure) && outcome.isExact) return outcome;
+    outcomes.push(outcome);
+  }
+  const best = outcomes.find((outcome) => !(outcome instanceof Failure)) ?? outcomes[0];
+  if (best === undefined) throw new Error('there is no copy to open');
+  if (best instanceof Failure) throw best;
+  return best;
+}
+
+async function openCopy(copy: DataCopy, cluster: Cluster, planningContext: PlanningContext): Promise<OpenedCopy> {
+  const { folder } = copy;
+  if (folder === undefined) return { copy, snapshot: copy.ref, isExact: true };
+  const { status, data } = cluster.nodeStates.find(({ node }) => node === folder.node) ?? {};
+  // A member with a leader keeps writing to its files, if only to expire leases.
+  if (folder.isInUse && data?.own?.folder === folder.folder && (status?.leader ?? '0') !== '0') {
+    const saved = await catchFailure(saveHistory(folder.node, planningContext));
+    if (!(saved instanceof Failure)) return { copy, snapshot: saved.file, isExact: true };
+  }
+  const { resources, progress, signal } = planningContext;
+  const salvaged = await salvageFolder(folder, copy.ref, planningContext);
+  const file = resources.use(await PrivateTempDirectory.create(0)).file(`${folder.node}.db`);
+  await writeSalvagedSnapshot(salvaged, { file, replace: false, cluster: cluster.identity, progress, signal });
+  return { copy, snapshot: file, isExact: salvaged.report.isExact };
+}
+
+/** The kubelet may restart etcd during the transfer, and each start may write to the files. */
+const maxAttempts = 3;
+
+async function salvageFolder(
+  { node, folder }: FolderOnNode,
+  title: string,
+  planningContext: PlanningContext,
+): Promise<SalvageResult> {
+  const { open, context, progress, signal, access: flags = {} } = planningContext;
+  const connection = await open();
+  async function* read(): AsyncGenerator<Buffer, void, undefined> {
+    using session = (await openBulkTransferSession(connection, getNodeByName(connection, node), signal)).session;
+    const request = inPlaceApi.readFolder.request({ body: { folder } });
+    // Copy, because the buffer is reused.
+    for await (const chunk of streamFileFromAgent(session, { request, name: folder, signal })) yield Buffer.from(chunk);
+  }
+  const options = { ...planningContext, identities: await loadDecryptionKeys(undefined, context) };
+  progress.wait(`reading ${title}`);
+  for (let attempt = 1; ; attempt++) {
+    const files = await catchFailure(unpackSalvageFiles({ bytes: { [Symbol.asyncIterator]: read }, title }, options));
+    if (!(files instanceof Failure)) return await salvageWithProgress(files, { ...planningContext, flags });
+    if (attempt === maxAttempts || files.reason !== 'snapshot-changed') throw files;
+  }
+}
