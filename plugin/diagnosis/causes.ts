@@ -40,7 +40,9 @@ export function traceCauses(findings: readonly Finding[], cluster: Cluster): Fin
     if (sharesSteps) return { ...finding, causedBy, sharesSteps };
     // A consequence gets no repair while its cause stands. `explains` is the same fault, which either repair may cure.
     // A disk's fault may be known only from an old error, and `nodesWithBlockingDisk` tells whether it stands.
-    const mustWait = kind !== 'explains' && cause?.rule !== 'disk-unwritable';
+    // A lost quorum may have a cause on each node. Its remedies then start only the members that are ready for it.
+    const hasOtherCauses = finding.rule === 'quorum-lost' && finding.where.some((node) => !cause?.where.includes(node));
+    const mustWait = kind !== 'explains' && cause?.rule !== 'disk-unwritable' && !hasOtherCauses;
     const effect = { ...finding, causedBy, ...(mustWait && { remedies: [] }) };
     if (kind === 'is-named' || !isCause(root)) return effect;
     const snapshotSteps = finding.commands.map(toAdviceStep).filter(isSafetySnapshot);

@@ -4,7 +4,7 @@ import type { Cluster } from '../../../plugin/cluster/cluster.ts';
 import { renderDiagnosis } from '../../../plugin/commands/doctor/view.ts';
 import { groupByCause, traceCauses } from '../../../plugin/diagnosis/causes.ts';
 import { controlPlaneOf, edited } from '../repairs/config-repair/control-planes.ts';
-import { copy, inspectionOf, members, node } from '../repairs/nodes-with-data.ts';
+import { copy, inspectionOf, members, node, remediesFor } from '../repairs/nodes-with-data.ts';
 import { diagnose } from './checked.ts';
 import {
   certificate,
@@ -380,4 +380,16 @@ test('blames the full disk for an etcd that runs again between two exits', () =>
   });
   const { findings } = diagnose(onFirst(full, controlPlane)).diagnosis;
   expect(findings.filter(({ causedBy }) => causedBy === undefined)).toMatchObject([{ rule: 'disk-nearly-full' }]);
+});
+
+test("starts a member whose full disk was cleared, although another node's cause waits for the quorum", () => {
+  const data = (at: number) => copy(at, { 2: 500 });
+  const [first, last] = [node(0, 'stopped', data(0)), node(2, 'stopped', data(2))];
+  const cleared = exits('write 0.wal: no space left on device', { disk: { ...full.disk, freeBytes: 8e9 } });
+  const remedies = remediesFor([
+    { ...first, seen: { ...first.seen, ...moved } },
+    node(1, 'leaderless', data(1)),
+    { ...last, seen: { ...last.seen, ...cleared } },
+  ]);
+  expect(remedies.map(({ args }) => args.join(' '))).toEqual(['member start cp3']);
 });
