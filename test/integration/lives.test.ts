@@ -1,13 +1,16 @@
-/** Plays fixed lives on local processes (test/faults/disasters/generator/lives/DESIGN.md). They are text, so they outlive the draw. */
-import { expect } from '@jest/globals';
+/**
+ * Plays fixed lives on local processes (test/faults/disasters/generator/lives/DESIGN.md). They are text, so they outlive the draw.
+ * @slow
+ */
+import { expect, test } from '@jest/globals';
 import { parseLife } from '../faults/disasters/generator/lives/life.ts';
 import { playLife } from '../faults/disasters/generator/lives/play.ts';
-import { testRows } from '../support/local/tier.ts';
 
-testRows<[string, RegExp]>({
-  usual: [],
-  others: [['die 1 3; reinstall 1 + return 3', /Remedy: kubectl etcd recover/]],
-})(
+test.each([
+  ['die 3; reinstall 3', /member remove n3[^]*Added, and the cluster is whole/],
+  ['die 1 3; reinstall 1 + return 3', /Remedy: kubectl etcd recover[^]*Remedy: kubectl etcd member rejoin n3/],
+  ['fill 2; restore first + interrupt 2', /make room on n2[^]*it was killed[^]*Remedy: kubectl etcd operation resume/],
+])(
   "the printed text leads through '%s'",
   async (text, expected) => {
     const { violations, transcript } = await playLife(parseLife(text), { setup: 'processes' });

@@ -146,7 +146,11 @@ export class User {
     const declared = /--dead (\S+)/.exec(command)?.[1]?.split(',') ?? [];
     const isGone = (name: string) => dead.has(name) || retired.has(name);
     const needsGone = /for good/.test(step.when ?? '') && dead.size + retired.size === 0;
-    return needsGone || !declared.every(isGone) || /^kubectl etcd (?:doctor|status)/.test(command) ? undefined : filled;
+    // doctor repeats a step without its "once" when the time has come.
+    const isForLater = /^(?:once quorum|once all members|to see)/.test(step.when ?? step.note ?? '');
+    return needsGone || isForLater || !declared.every(isGone) || /^kubectl etcd (?:doctor|status)/.test(command)
+      ? undefined
+      : filled;
   }
 
   /** @returns false if a step was interrupted. */
