@@ -10,7 +10,7 @@ import { messageOf } from '../../core/base/errors/failure.ts';
 import { failureToRecord } from '../../core/base/protocol/failure-record.ts';
 import { whyForeignSnapshot } from '../../core/backups/retention/ownership.ts';
 import { readSnapshots, type CatalogEntry } from '../../core/backups/catalog.ts';
-import { withoutSetAside } from '../../core/data/snapshot/lines.ts';
+import { withoutSetAside } from '../../core/data/snapshot/stored-histories.ts';
 import { listPeriod } from '../../core/backups/list-files.ts';
 import { parseBackupFileName, sanitizeClusterName, snapshotNamePrefix } from '../../core/data/snapshot/store-names.ts';
 import type { Store, StoredFile } from '../../core/backups/store/store.ts';
@@ -110,8 +110,8 @@ async function prepareRetention(
 ): Promise<RetentionInputs | undefined> {
   const { backups, schedule, openedStore, cluster, signal } = context;
   const { checks } = backups;
-  // Check every active schedule's store for signs that this node was reverted. A revert undoes the settings of all
-  // schedules, even if only one store reveals it.
+  // Look for unexplained backups in every active schedule's store. A revert undoes the settings of all schedules, even
+  // if only one store reveals it.
   const activeSchedules = backups.schedules.filter(({ name, paused }) => paused !== true || name === schedule.name);
   const reachableSchedules = activeSchedules.filter(({ name }) => checks.failure(name) === undefined);
   await Promise.all(reachableSchedules.map((record) => checks.refreshIfStale(record, signal)));
@@ -123,10 +123,11 @@ async function prepareRetention(
     return undefined;
   }
 
-  const [revertQuestion] = (await Promise.all(activeSchedules.map((record) => checks.revertQuestions(record)))).flat();
-  if (revertQuestion !== undefined) {
-    // Don't record a skipped attempt, because the backup status already reports the revert.
-    logSkip(context, `this node was reverted to a state before ${revertQuestion.name}`);
+  const [question] = (await Promise.all(activeSchedules.map((record) => checks.unexplainedBackups(record)))).flat();
+  if (question !== undefined) {
+    // The verdict already reports the question, unless the writer is one of our nodes that only this one can't reach.
+    if (question.isSilent === true) await recordAttempt(context, peers, `${question.name} is unexplained`);
+    else logSkip(context, `${question.name} is unexplained`);
     return undefined;
   }
   if (isStoreFull && !(await isNewestIntact(context))) return undefined;
@@ -139,16 +140,17 @@ async function prepareRetention(
     return undefined;
   }
 
-  await recordAttempt(context, peers);
   return { catalog, filesInUse, peers };
 }
 
 /** Applies the schedule's retention rules. @returns the outcome, unless there is nothing to record. */
 async function deleteExpiredBackups(
-  { backups, schedule, openedStore: { store }, cluster, signal }: RetentionContext,
+  context: RetentionContext,
   { catalog, filesInUse, peers }: RetentionInputs,
   isStoreFull: boolean,
 ): Promise<Pick<RunRecord, 'result' | 'failure' | 'removed'> | undefined> {
+  const { backups, schedule, openedStore, cluster, signal } = context;
+  const { store } = openedStore;
   const options = {
     store,
     owner: backups.owner(cluster),
@@ -160,6 +162,10 @@ async function deleteExpiredBackups(
     filesInUse,
   };
   const expired = await applyRetention(options);
+  // The last check of the store may have come before such a backup.
+  const [unexplained] = expired.unexplained;
+  await recordAttempt(context, peers, unexplained && `${unexplained.name} is unexplained`);
+  if (unexplained !== undefined) return undefined;
   const needsRoom = isStoreFull && schedule.hasDefaultMaxAge === true && expired.remove.length === 0;
   const { remove, deleteFailure, warning } =
     needsRoom && expired.deleteFailure === undefined

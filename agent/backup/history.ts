@@ -21,18 +21,22 @@ import {
   type BackupHistory,
   type BackupSeries,
 } from '../../core/data/snapshot/lineage.ts';
-import type { BackupLineage, SnapshotManifest } from '../../core/data/snapshot/manifest.ts';
+import { lastNumbers, type BackupLineage, type SnapshotManifest } from '../../core/data/snapshot/manifest.ts';
 import { clockSkewToleranceMs } from '../../core/data/snapshot/taken-at.ts';
 import type { Store } from '../../core/backups/store/store.ts';
-import { writeDurably } from '../../core/base/files/durable.ts';
+import { overwriteDurably, writeDurably } from '../../core/base/files/durable.ts';
 import { tryDecodeJson } from '../../core/base/protocol/decode.ts';
 import type { InstallationClient } from '../access/installation.ts';
+import { backupRecordsFolder } from './records.ts';
 
 const savedHistorySchema = v.object({
   ...backupHistory.entries,
   /** The last operation that replaced this node's data. */
   lastOperation: v.optional(v.string()),
 });
+
+/** Holds the numbers of the 32 most recent writers. */
+const spareBytes = 1024;
 
 export type DataReplacement = Omit<BackupHistory['timeline'], 'number'>;
 
@@ -60,6 +64,13 @@ export class BackupHistoryKeeper {
   #history = emptyHistory;
   #lastOperation: string | undefined;
   #savedText = '';
+  /**
+   * A file of spaces, which takes the numbers of the last backups while the disk is full. An agent that restarted without
+   * them would not know its own backups.
+   */
+  readonly #sparePath: string;
+  #isSpareBlank = false;
+  #whyUnsaved: string | undefined;
   /** The wall clock minus the monotonic one, which changes only if the wall clock jumps. */
   #clockOriginMs = Date.now() - performance.now();
   /**
@@ -70,6 +81,7 @@ export class BackupHistoryKeeper {
 
   constructor(dependencies: HistoryKeeperDependencies) {
     this.#dependencies = dependencies;
+    this.#sparePath = join(dependencies.stateDirectory, backupRecordsFolder, 'history.spare');
   }
 
   get current(): BackupHistory {
@@ -82,6 +94,10 @@ export class BackupHistoryKeeper {
     const text = await readFile(join(stateDirectory, historyFile), 'utf8').catch(() => '');
     const saved = tryDecodeJson(savedHistorySchema, text);
     if (saved !== undefined) this.#history = mergeHistories(this.#history, saved);
+    const spareText = await readFile(this.#sparePath, 'utf8').catch(() => '');
+    this.#isSpareBlank = spareText === ' '.repeat(spareBytes);
+    const writers = tryDecodeJson(lastNumbers, spareText);
+    if (writers !== undefined) this.#history = mergeHistories(this.#history, { ...emptyHistory, writers });
     // With no saved history, as after an upgrade, treat the last operation as already handled, so that it doesn't start
     // a new timeline.
     this.#lastOperation = saved ? saved.lastOperation : (await this.#lastDataReplacement())?.operation;
@@ -134,19 +150,33 @@ export class BackupHistoryKeeper {
 
   async merge(other: BackupHistory): Promise<void> {
     this.#history = mergeHistories(this.#history, other);
-    await this.#writeQueue.run(async () => {
+    await this.save();
+  }
+
+  /**
+   * Writes the history if it has changed since it was last written. Backups go on if that fails.
+   * @returns why it failed.
+   */
+  save(): Promise<string | undefined> {
+    const { stateDirectory, installation, log } = this.#dependencies;
+    return this.#writeQueue.run(async () => {
       const text = JSON.stringify({ ...this.#history, lastOperation: this.#lastOperation });
       // Don't write the file until the agent is enrolled. An unenrolled agent may be temporary, and must then leave
       // nothing on its node.
-      if (text === this.#savedText || this.#dependencies.installation.credentials() === undefined) return;
+      if (text === this.#savedText || installation.credentials() === undefined) return undefined;
       try {
-        await writeDurably(join(this.#dependencies.stateDirectory, historyFile), text);
-        this.#savedText = text;
+        await writeDurably(join(stateDirectory, historyFile), text);
+        if (!this.#isSpareBlank) await writeDurably(this.#sparePath, ' '.repeat(spareBytes));
+        [this.#savedText, this.#isSpareBlank, this.#whyUnsaved] = [text, true, undefined];
       } catch (error) {
-        // Only log the error, so that backups continue when the node's disk is full. The other agents have the history
-        // too.
-        this.#dependencies.log(`cannot save the history of the backups: ${messageOf(error)}`);
+        const why = `${stateDirectory}: ${messageOf(error)}`;
+        if (this.#whyUnsaved === undefined) log(`cannot save the history of the backups in ${why}`);
+        [this.#isSpareBlank, this.#whyUnsaved] = [false, why];
+        // If this fails too, the other agents or etcd's data may still show that the backups are ours.
+        const numbers = JSON.stringify(recentAncestors(this.#history)).padEnd(spareBytes);
+        await overwriteDurably(this.#sparePath, numbers).catch(() => undefined);
       }
+      return this.#whyUnsaved;
     });
   }
 

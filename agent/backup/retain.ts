@@ -67,7 +67,7 @@ export async function applyRetention({
 }: ApplyRetentionOptions): Promise<PruneResult> {
   const entries = (catalog ?? (await listSnapshots(store, { signal }))).filter((entry) => entry.kind === 'snapshot');
   const inUse = (name: string) => filesInUse.has(fileInUseKey(store.url, name));
-  const { keep, remove, warning } = await planRetention(entries, {
+  const { keep, remove, warning, unexplained } = await planRetention(entries, {
     ...retentionOptions,
     inUse,
     nowMs: Date.now(),
@@ -84,6 +84,7 @@ export async function applyRetention({
     keep: [...keep, ...undeleted].sort((a, b) => b.snapshot.timeMs - a.snapshot.timeMs),
     remove: remove.filter(({ snapshot }) => !failuresByName.has(snapshot.name)),
     warning,
+    unexplained,
     deleteFailure: notDeletedFailure(store.url, failuresByName),
   };
 }

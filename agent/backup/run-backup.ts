@@ -194,7 +194,7 @@ async function assertKeyIsCurrent(
   schedule: ScheduleRecord,
   recipients: readonly string[],
 ): Promise<void> {
-  for (const { name: backup, newerKey } of await backups.checks.revertQuestions(schedule)) {
+  for (const { name: backup, newerKey } of await backups.checks.unexplainedBackups(schedule)) {
     if (newerKey?.replaces === hashOfRecipients(recipients)) {
       throw withdrawnKeyFailure(backups.node, { schedule: schedule.name, backup, recipients: newerKey.recipients });
     }

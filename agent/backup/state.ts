@@ -76,6 +76,7 @@ export async function backupStateOf(backups: BackupService, maxRuns = maxReplyRu
       history: dependencies.installation.credentials() && backups.history.current,
       declaration: backups.declaration,
       machineChange,
+      unsavedHistory: await backups.history.save(),
       otherClusterUid: member?.clusterUid === uid ? undefined : member?.clusterUid,
     }),
     ...(openOperation === undefined ? {} : { openOperation }),

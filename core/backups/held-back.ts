@@ -96,6 +96,24 @@ export function heldBackRenewals(states: readonly BackupState[]) {
   });
 }
 
+/** Lists problems for the backup verdict if nodes can't save which backups are theirs. */
+export function unsavedHistories(states: readonly BackupState[]) {
+  return states.flatMap(({ node, unsavedHistory: why }) =>
+    why === undefined
+      ? []
+      : {
+          kind: 'work-held-back' as const,
+          schedule: null,
+          nodes: [node],
+          what: `the agent on ${node} cannot save the history of its backups`,
+          evidence: [why],
+          next: [
+            `free some space on that disk of ${node}, or make it writable; the agent then saves the history by itself`,
+          ],
+        },
+  );
+}
+
 function skippedWorkProblems(states: readonly BackupState[], work: RecurringWork, problemText: ProblemText) {
   const attempts = states.flatMap(({ attempts = [] }) => attempts);
   const latestAttempt = lastAttempt(attempts, work);

@@ -75,11 +75,11 @@ export type RestorePoint = v.InferOutput<typeof restorePoint>;
  */
 const storeQuestion = v.object({
   /**
-   * - `rival`: a copy of this cluster wrote the backups recently.
-   * - `other-cluster`: another cluster wrote the backups.
+   * - `rival`: another installation or a copy of this cluster wrote the backups. Stops deletions.
    * - `set-back`: the backups continue this cluster's history beyond the agents' records, as if a node had been
-   * reverted.
-   * - `left-behind`: the backups belong to a line that is no longer written to, so they only take up space.
+   * reverted. Stops deletions.
+   * - `other-cluster`: another cluster wrote the backups.
+   * - `left-behind`: a rebuild, a new CA or an earlier answer explains the backups, so they only take up space.
    */
   kind: v.picklist(['rival', 'other-cluster', 'set-back', 'left-behind']),
   name: v.string(),
@@ -93,8 +93,10 @@ const storeQuestion = v.object({
   isSigned: v.boolean(),
   /** True if the node that wrote the backup belongs to this cluster, but does not answer. */
   isSilent: v.optional(v.boolean()),
-  /** True if the store has several lines of backups that are still being written to. */
+  /** True if `latest` would have to ask without the cluster. */
   isFork: v.optional(v.boolean()),
+  /** True if the backup has a higher revision than this node's member. */
+  isAhead: v.optional(v.boolean()),
   hasNewerSettings: v.optional(v.boolean()),
   /**
    * The newer encryption keys. Set while this node still uses keys that were withdrawn; `replaces` is the hash of the
@@ -109,8 +111,6 @@ const storeQuestion = v.object({
   ours: v.optional(v.string()),
   /** How the cluster that wrote the backups differs from this one, as phrases. */
   differences: v.optional(v.array(v.string())),
-  /** Set instead of `ours` while the cluster that wrote the backups may still be running. */
-  adoptableAt: v.optional(isoTimeString),
 });
 export type StoreQuestion = v.InferOutput<typeof storeQuestion>;
 
@@ -155,15 +155,6 @@ export const backupChainStatus = v.object({
   /** A hash of the recipients that this node would encrypt to. */
   recipients: v.optional(v.string()),
   questions: v.optional(v.array(storeQuestion)),
-  /** Only in checks that earlier releases stored: a recent backup that another copy of this cluster has written. */
-  otherWriter: v.optional(v.object({ name: v.string(), node: v.string() })),
-  /**
-   * Only in those too: recent backups that aren't in this node's history, and that claim to come from a node that
-   * can't be reached.
-   */
-  unclaimed: v.optional(
-    v.array(v.object({ name: v.string(), node: v.string(), writer: v.string(), number: nonNegativeInt })),
-  ),
 });
 export type BackupChainStatus = v.InferOutput<typeof backupChainStatus>;
 
@@ -255,6 +246,8 @@ export const backupState = v.object({
   otherClusterUid: v.optional(v.string()),
   /** Set if this node may be a clone. No agent that sees this deletes a backup. */
   machineChange: v.optional(machineChange),
+  /** Why this node can't save its history of the backups. */
+  unsavedHistory: v.optional(v.string()),
   /** The operation that is open on this node. */
   openOperation: v.optional(v.string()),
   /** The role of this node's member; absent if the member doesn't respond. */

@@ -4,7 +4,7 @@
  */
 import type { Advice } from '../base/errors/advice.ts';
 import { isAnswered, shrinkId } from '../data/snapshot/answers.ts';
-import { historyOf } from '../data/snapshot/lineage.ts';
+import { historyOf, type BackupHistory } from '../data/snapshot/lineage.ts';
 import type { ScheduleAssessment } from './assess.ts';
 import type { BackupChainStatus, BackupState, StoreQuestion } from './node-state.ts';
 
@@ -19,24 +19,31 @@ interface OwnerQuestion {
   readonly backup?: string;
 }
 
+/** Whether the history lacks both an answer to the question, and the backup in question. */
+export function isOpen(question: StoreQuestion, history: BackupHistory | undefined): boolean {
+  const { kind, isSigned, intended = '', writer = '', number = Infinity } = question;
+  const isOurs = kind !== 'other-cluster' && isSigned && number <= (history?.writers[writer] ?? 0);
+  return !isOurs && !isAnswered(history, intended);
+}
+
 /**
  * Builds the questions about backups that aren't part of this cluster's history. Uses every node's store check, because
  * agents that can't reach each other have different histories.
  */
-export function questionsAboutLines(
+export function questionsAboutWriters(
   schedule: Schedule,
   checks: readonly BackupChainStatus[],
   states: readonly BackupState[],
 ): OwnerQuestion[] {
   const history = historyOf(states);
-  const { claimed = [], open = [] } = Object.groupBy(
-    checks.flatMap(questionsFromCheck).filter(({ intended = '' }) => !isAnswered(history, intended)),
-    ({ kind, isSigned, writer = '', number = Infinity }) =>
-      kind !== 'other-cluster' && isSigned && number <= (history?.writers[writer] ?? 0) ? 'claimed' : 'open',
-  );
+  const asked = checks.flatMap(({ questions = [] }) => questions);
+  const open = asked.filter((question) => isOpen(question, history));
   const forkQuestion = open.some(({ kind }) => kind !== 'left-behind')
     ? undefined
-    : claimed.find(({ isFork }) => isFork);
+    : asked.find(
+        (question) =>
+          question.isFork === true && !open.includes(question) && !isAnswered(history, question.intended ?? ''),
+      );
   const questions = [...Map.groupBy(open, ({ name }) => name).values()].flatMap((duplicates) => {
     // If nodes disagree about a backup, prefer the best-informed node. `rival` wins over `set-back`, because a node
     // that saw the backup appear can't have been reverted to before it.
@@ -44,12 +51,15 @@ export function questionsAboutLines(
       (isSilent === true ? 2 : 0) + { rival: 0, 'other-cluster': 0, 'set-back': 1, 'left-behind': 4 }[kind];
     const [question] = duplicates.sort((a, b) => rank(a) - rank(b));
     if (question === undefined) return [];
-    const questionForOwner = describeByKind[question.kind](question, schedule);
+    const { evidence, next, ...description } = describeByKind[question.kind](question, schedule);
     return {
-      ...questionForOwner,
-      evidence: [...questionForOwner.evidence, ...evidenceAgainstAdoption(question)],
+      ...description,
+      evidence: [
+        ...evidence,
+        ...(question.differences === undefined ? [] : [`it has ${question.differences.join('; ')}`]),
+      ],
       backup: question.name,
-      next: [...questionForOwner.next, ...chartValuesStep(question.intended, states)],
+      next: [...next, ...chartValuesStep(question.intended, states)],
     };
   });
   return forkQuestion === undefined ? questions : [splitHistoryQuestion(forkQuestion, schedule), ...questions];
@@ -108,16 +118,6 @@ export function newerKeyStep(schedule: string, recipients: readonly string[]): A
   };
 }
 
-/**
- * The questions from a store check. A check that an earlier release stored names only other writers, which are converted to `rival`
- * questions, which have no IDs for `--accept`.
- */
-function questionsFromCheck({ questions, otherWriter, unclaimed = [] }: BackupChainStatus): readonly StoreQuestion[] {
-  const legacyQuestions =
-    otherWriter === undefined ? unclaimed.map((backup) => ({ ...backup, isSilent: true })) : [otherWriter];
-  return questions ?? legacyQuestions.map((question) => ({ kind: 'rival', isSigned: true, ...question }));
-}
-
 const ambiguousLatestText = 'with only the store, it is unclear which backup is the latest';
 
 const describeByKind: Readonly<
@@ -125,34 +125,23 @@ const describeByKind: Readonly<
 > = {
   rival: (question, { name, store }) => {
     const { node, isSigned, isSilent, intended } = question;
-    const suspendArgs = ['schedule', 'set', name, '--suspend'];
-    const answerSteps = [...answerStep('once the copy has stopped', name, intended), ...adoptStep(question, name)];
-    if (isSilent === true) {
-      return {
-        kind: 'backup-other-writer',
-        nodes: [node],
-        what: `it is unknown who wrote a recent backup in store ${store}`,
-        evidence: [
-          `${question.name} is from ${node}, which the other agents cannot reach, or from a copy of this cluster`,
-        ],
-        next: [
-          { note: `to see whether ${node} answers`, args: ['status'] },
-          { when: 'if there is a copy, on the copy', args: suspendArgs },
-          ...answerSteps,
-        ],
-      };
-    }
+    const origin = isSigned ? 'a clone or a rehearsal' : 'an earlier installation, or a copy of this cluster';
     return {
       kind: 'backup-other-writer',
-      what: `another copy of this cluster, such as a clone or a rehearsal, writes backups to store ${store}`,
+      nodes: isSilent === true ? [node] : [],
+      what: `store ${store} has backups that this cluster's agents did not write, so they delete nothing`,
       evidence: [
-        `this cluster's agents did not write ${question.name}, which ${isSigned ? 'has' : 'lacks'} their signature and names the node ${node}`,
-        `this cluster neither restores nor deletes the copy's backups, but ${ambiguousLatestText}`,
+        isSilent === true
+          ? `${question.name} is from ${node}, which the other agents cannot reach, or from a copy of this cluster`
+          : `the last one is ${question.name}, taken on ${node} at ${question.time} by ${origin}`,
+        ambiguousLatestText,
       ],
       next: [
-        { when: 'on the copy', args: suspendArgs },
-        { note: "to see the copy's backups", args: ['snapshot', 'list', store] },
-        ...answerSteps,
+        ...(isSilent === true ? [{ note: `to see whether ${node} answers`, args: ['status'] }] : []),
+        { when: 'if a copy is running, on the copy', args: ['schedule', 'set', name, '--suspend'] },
+        { note: 'to see those backups', args: ['snapshot', 'list', store] },
+        ...answerStep('if their writer has stopped, to keep them', name, intended),
+        ...adoptStep(question, name),
       ],
     };
   },
@@ -169,7 +158,7 @@ const describeByKind: Readonly<
   }),
 
   'set-back': (question, { name, store }) => {
-    const { hasNewerSettings, newerKey, intended, time } = question;
+    const { hasNewerSettings, isAhead, newerKey, intended, time } = question;
     return {
       kind: 'backup-set-back',
       what: 'this cluster seems to have been set back: a machine may have been reverted to an image, or cloned from one',
@@ -184,30 +173,25 @@ const describeByKind: Readonly<
         { when: 'if this is a clone', args: ['schedule', 'set', name, '--suspend'] },
         ...(newerKey === undefined ? [] : [newerKeyStep(name, newerKey.recipients)]),
         { note: 'check the keys and the retention rules', args: ['schedule', 'list'] },
-        { when: 'to get the later data back', args: ['restore', question.name, '--store', store] },
+        isAhead === true
+          ? { when: 'to get the later data back', args: ['restore', question.name, '--store', store] }
+          : { note: 'to see whether any data is missing', args: ['snapshot', 'diff', question.name, '--store', store] },
         ...answerStep('once the data and the settings are right, and to keep the later backups', name, intended),
         ...adoptStep(question, name),
       ],
     };
   },
 
-  'left-behind': (question, { name, store }) => {
-    const origin = question.isSigned ? 'that the agents have no record of' : 'from an earlier installation or CA';
-    const mayBeRunning = question.adoptableAt !== undefined;
-    return {
-      kind: 'backup-left-behind',
-      what: mayBeRunning
-        ? `store ${store} has recent backups of another etcd cluster, which may still be running`
-        : `store ${store} has backups ${origin}, which never expire`,
-      evidence: [`the last one is ${question.name}, from ${question.time}`],
-      next: [
-        { note: 'to see them', args: ['snapshot', 'list', store] },
-        ...(mayBeRunning ? ['if this cluster is a copy of that one, give it a folder of its own'] : []),
-        ...adoptStep(question, name),
-        ...answerStep('to keep them permanently', name, question.intended),
-      ],
-    };
-  },
+  'left-behind': (question, { name, store }) => ({
+    kind: 'backup-left-behind',
+    what: `store ${store} has backups ${question.isSigned ? 'that a rebuild has left behind' : 'from an earlier installation or CA'}, which never expire`,
+    evidence: [`the last one is ${question.name}, from ${question.time}`],
+    next: [
+      { note: 'to see them', args: ['snapshot', 'list', store] },
+      ...adoptStep(question, name),
+      ...answerStep('to keep them permanently', name, question.intended),
+    ],
+  }),
 };
 
 function splitHistoryQuestion({ name: backup, node }: StoreQuestion, { name, store }: Schedule): OwnerQuestion {
@@ -218,15 +202,6 @@ function splitHistoryQuestion({ name: backup, node }: StoreQuestion, { name, sto
     evidence: [`another agent does not know that ${node} wrote ${backup}`, ambiguousLatestText],
     next: [{ args: ['schedule', 'run', name] }, "to keep this from recurring, open the agents' port between the nodes"],
   };
-}
-
-function evidenceAgainstAdoption({ differences, adoptableAt }: StoreQuestion): string[] {
-  return [
-    ...(differences === undefined ? [] : [`it has ${differences.join('; ')}`]),
-    ...(adoptableAt === undefined
-      ? []
-      : [`if no more of those backups appear until ${adoptableAt}, you can then adopt them, so that they expire`]),
-  ];
 }
 
 function adoptStep({ ours, count }: StoreQuestion, schedule: string): Advice[] {

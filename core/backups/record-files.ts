@@ -6,6 +6,7 @@ export const backupRecordFiles = [
   'attempts.json',
   'chains.json',
   'history.json',
+  'history.spare',
   'machine.json',
   'mounted.json',
   'revisions',

@@ -14,11 +14,11 @@ import {
 } from './assess.ts';
 import { clockProblems } from './clock-problems.ts';
 import { disputedBackupProblem } from './comparisons.ts';
-import { heldBackAfterBackups, heldBackRenewals } from './held-back.ts';
+import { heldBackAfterBackups, heldBackRenewals, unsavedHistories } from './held-back.ts';
 import { missingKeyProblems } from './missing-keys.ts';
 import { untestedKeyProblem } from './key-use.ts';
 import type { BackupChainStatus, BackupState, RestorePoint, RunRecord } from './node-state.ts';
-import { questionAboutShrink, questionsAboutLines, questionsAboutMachines } from './questions.ts';
+import { questionAboutShrink, questionsAboutMachines, questionsAboutWriters } from './questions.ts';
 import { currentChecks } from './restorable.ts';
 import { bestScope } from './scope.ts';
 
@@ -119,6 +119,7 @@ export function judgeBackups(
       activeSchedules.flatMap((schedule) => findScheduleProblems(schedule, { states, nowMs })),
     ),
     ...(only === undefined ? heldBackRenewals(states) : []),
+    ...unsavedHistories(states),
     ...missingKeyProblems(states, only === undefined ? undefined : schedules),
   ];
   const healthyVerdict = activeSchedules.some(({ recent }) => recent) ? 'restorable' : 'pending';
@@ -392,7 +393,7 @@ function storeProblems(
       isSettling: true,
     });
   }
-  return [...problems, ...questionsAboutLines({ name, store }, allChecks, states)];
+  return [...problems, ...questionsAboutWriters({ name, store }, allChecks, states)];
 }
 
 function outdatedText(

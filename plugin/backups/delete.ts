@@ -1,12 +1,19 @@
 /** Decides which snapshots of a store may be deleted, by name or by retention rules, and deletes them. */
 import { backupApi } from '../../core/api/routes/backups.ts';
 import { verifyByReadingBack } from '../../core/backups/read-back.ts';
+import type { Message } from '../../core/base/errors/advice.ts';
 import { advise, refusalFailure, wrongUsageFailure, Failure } from '../../core/base/errors/failure.ts';
 import { planCheckedRetention, type RetentionOptions } from '../../core/backups/retention/plan-retention.ts';
 import { damagedBackupText } from '../../core/backups/catalog.ts';
 import { isSnapshotSuperseded } from '../../core/data/snapshot/confirmed.ts';
+import { setAsideId } from '../../core/data/snapshot/answers.ts';
 import { sortByHistory, historyOf, emptyHistory } from '../../core/data/snapshot/lineage.ts';
-import { type SnapshotManifest, isSameCluster, type ClusterIdentity } from '../../core/data/snapshot/manifest.ts';
+import {
+  type SnapshotManifest,
+  isSameCluster,
+  type ClusterIdentity,
+  type NamedBackup,
+} from '../../core/data/snapshot/manifest.ts';
 import { fetchBackupStates } from '../cluster/backup-states.ts';
 import { askEachAgent } from '../connect/agent/ask-agents.ts';
 import type { ClusterConnection } from '../connect/agent/connection.ts';
@@ -105,7 +112,8 @@ export async function planPrune(
     /** Checks a snapshot before others are deleted in its favor. */
     readonly isDamaged?: (entry: PruneDecision['entry']) => Promise<boolean>;
   },
-): Promise<{ readonly decisions: PruneDecision[]; readonly warnings: string[] }> {
+): Promise<{ readonly decisions: PruneDecision[]; readonly warnings: string[]; readonly unexplained: NamedBackup[] }> {
+  const unexplained: NamedBackup[] = [];
   const decisions: PruneDecision[] = [];
   const warnings: string[] = [];
   // A copy that was restored from a snapshot has the original's UID, and may have its name too.
@@ -140,9 +148,9 @@ export async function planPrune(
     const groups = Map.groupBy(snapshots, ({ manifest }) => (needsNoSignature(manifest) ? undefined : owner.authority));
     for (const [authority, group] of groups) {
       const groupOptions = { ...retentionOptions, owner: { ...owner, authority }, inUse };
-      const { keep, remove, warning, damaged } = await planCheckedRetention(group, groupOptions, ({ catalogEntry }) =>
-        isDamaged(catalogEntry),
-      );
+      const plan = await planCheckedRetention(group, groupOptions, ({ catalogEntry }) => isDamaged(catalogEntry));
+      const { keep, remove, warning, damaged } = plan;
+      unexplained.push(...plan.unexplained);
       for (const { name, catalogEntry } of damaged) {
         warnings.push(`not counting ${name}, because ${damagedBackupText}; take a new backup`);
         const because = ['it is damaged: neither counted nor deleted'];
@@ -158,7 +166,7 @@ export async function planPrune(
     }
   }
   warnings.push(...endpointSaveWarnings(decisions, owner.cluster));
-  return { decisions: decisions.sort((a, b) => (timeOf(a) < timeOf(b) ? 1 : -1)), warnings };
+  return { decisions: decisions.sort((a, b) => (timeOf(a) < timeOf(b) ? 1 : -1)), warnings, unexplained };
 }
 
 /** Says what we took on trust about the snapshots that were saved with --endpoints. */
@@ -201,11 +209,18 @@ export function timeOf({ entry: { entry } }: PruneDecision): string {
   return (entry.kind === 'snapshot' ? entry.manifest.time : entry.modifiedAt) ?? '';
 }
 
-/** Like `planPrune`, but asks the agents which snapshots are this cluster's, and which are in use. */
+/**
+ * Like `planPrune`, but asks the agents which snapshots are this cluster's, and which are in use.
+ * @param options.answers the IDs from `--accept`. They hold for this run only.
+ */
 export async function planPruneForCluster(
   catalog: Catalog,
   rules: RetentionOptions['rules'],
-  { storeContext, progress }: { readonly storeContext: StoreContext; readonly progress: Progress },
+  {
+    storeContext,
+    progress,
+    answers,
+  }: { readonly storeContext: StoreContext; readonly progress: Progress; readonly answers: readonly string[] },
 ) {
   const connection = await storeContext.open();
   const { signal } = storeContext.context;
@@ -216,7 +231,9 @@ export async function planPruneForCluster(
   const snapshotsInUse = new Set(states.flatMap((state) => state.reading));
   // The history identifies this cluster's backups. If no agent reports one, use an empty history, so that all backups
   // with a sequence number are kept.
-  const ownership = { cluster: connection.cluster, ...trustAnchors, history: historyOf(states) ?? emptyHistory };
+  const recorded = historyOf(states) ?? emptyHistory;
+  const history = { ...recorded, answers: [...(recorded.answers ?? []), ...answers.map((id) => ({ id, number: 0 }))] };
+  const ownership = { cluster: connection.cluster, ...trustAnchors, history };
   return await planPrune(catalog, {
     rules,
     owner: ownership,
@@ -231,6 +248,13 @@ export async function planPruneForCluster(
       return await hasWrongChecksum(catalogEntry, signal);
     },
   });
+}
+
+/** Says why `snapshot prune` deletes nothing, and how to answer. */
+export function describeUnexplained(lastBackups: readonly NamedBackup[], store: string): Message {
+  const names = lastBackups.map(({ name }) => name).join(', ');
+  const flags = lastBackups.map((backup) => `--accept ${setAsideId(backup)}`).join(' ');
+  return advise`nothing is deleted, because this cluster's agents have no record of ${names}; see who wrote the backups: $ kubectl etcd snapshot list ${store}; if their writer has stopped, add ${flags} to keep them and prune the others`;
 }
 
 /**

@@ -2,7 +2,7 @@
 import { Deadline } from '../../core/base/time/deadline.ts';
 import { Failure } from '../../core/base/errors/failure.ts';
 import { quotedCommand } from '../../core/base/text/shell.ts';
-import { findHeads } from '../../core/data/snapshot/lines.ts';
+import { findHeads } from '../../core/data/snapshot/stored-histories.ts';
 import type { NamedBackup } from '../../core/data/snapshot/manifest.ts';
 import type { StoreDefinition } from '../../core/backups/store/definition.ts';
 import { fetchBackupStates } from '../cluster/backup-states.ts';

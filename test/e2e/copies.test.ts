@@ -101,17 +101,20 @@ async function readBucket() {
   return Contents.map(({ Key = '', ETag, LastModified }) => ({ Key, ETag, time: LastModified?.toISOString() }));
 }
 
-/** Runs the schedule twice with the tightest retention, and expects it to delete only the first of those backups. */
-async function backUpAndPrune(side: Side, { mayDelete = [] }: { readonly mayDelete?: readonly string[] } = {}) {
+/**
+ * Runs the schedule twice with the tightest retention, and expects every other backup to stay.
+ * @param mayDelete the writer's own backups, if nothing in the store is unexplained to it.
+ */
+async function backUpAndPrune(side: Side, { mayDelete }: { readonly mayDelete?: readonly string[] } = {}) {
   const others = (await readBucket()).filter(
-    ({ Key }) => !mayDelete.some((name) => Key.includes(name.slice(0, name.indexOf('.db')))),
+    ({ Key }) => mayDelete?.some((name) => Key.includes(name.slice(0, name.indexOf('.db')))) !== true,
   );
   done(await side('schedule', 'set', 'main', '--keep-last', '1'));
-  const [expired, kept] = [await backUp(side), await backUp(side)];
-  const isPruned = async () => (await readBucket()).every(({ Key }) => !Key.includes(expired)) || 'it is still there';
-  await until(`retention to delete ${expired}`, isPruned, { timeoutMs: 30_000 });
-  expect(await readBucket()).toEqual(expect.arrayContaining(others));
-  return kept;
+  const [first, second] = [await backUp(side), await backUp(side)];
+  const after = await readBucket();
+  expect(after.some(({ Key }) => Key.includes(first))).toBe(mayDelete === undefined);
+  expect(after).toEqual(expect.arrayContaining(others));
+  return second;
 }
 
 async function expectVerdict(side: Side, ...kinds: string[]): Promise<readonly ReportedBackupProblem[]> {
@@ -261,7 +264,7 @@ testAll(
     for (const part of ['which-latest', shared, first]) expect(asked.stderr).toContain(part);
 
     const ours = await backUpAndPrune(production);
-    const theirs = await backUpAndPrune(onSpare, { mayDelete: [first] });
+    const theirs = await backUpAndPrune(onSpare);
     for (const side of [production, onSpare]) await expectVerdict(side, 'backup-other-writer');
     const doctor = await production('doctor', '-o', 'json');
     const { findings } = JSON.parse(doctor.stdout) as { findings: ReportedFinding[] };

@@ -350,13 +350,11 @@ testAll(
     await deploy(schedules);
     await startFreshAgents(...nodes);
     expect(await theOnlyCa()).not.toBe(authority);
-    done(await check());
-    expect(stored().length).toBeGreaterThan(before.length);
-    const questions = async () => [...new Set(done(await check()).stdout.match(/ours-\w+/g))];
-    const accept = await questions();
+    await eventually(() => expect(stored().length).toBeGreaterThan(before.length));
+    const accept = [...new Set(expectCode(await plugin('schedule', 'status'), 3).stdout.match(/ours-\w+/g))];
     expect(accept).toHaveLength(1);
     await deploy(schedules, { accept });
-    await eventually(async () => expect(await questions()).toEqual([]));
+    expect(done(await check()).stdout).not.toContain('ours-');
     expect(stored()).toEqual(expect.arrayContaining(before));
   },
   caseMs,

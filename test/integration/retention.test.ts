@@ -9,6 +9,7 @@ import { backupApi, scheduleApi } from '../../core/api/routes/backups.ts';
 import type { BodyOf } from '../../core/api/routes/endpoint.ts';
 import { storeApi } from '../../core/api/routes/stores.ts';
 import { shrinkId } from '../../core/data/snapshot/answers.ts';
+import { historyFile } from '../../core/data/snapshot/lineage.ts';
 import { connectByAccessFile, type NetworkAccessFile } from '../../plugin/connect/agent/access-file.ts';
 import type { ClusterConnection } from '../../plugin/connect/agent/connection.ts';
 import { termsOf } from '../../plugin/deliver/enroll/issue-access.ts';
@@ -17,6 +18,7 @@ import { asking, lastOf } from '../support/local/ask-agents.ts';
 import { done as succeeded, expectCode } from '../support/local/expect-code.ts';
 import type { LocalCluster } from '../support/local/local-cluster.ts';
 import { runPlugin } from '../support/local/run-plugin.ts';
+import { testAll } from '../support/local/tier.ts';
 import { snapshotFilesIn } from '../support/suites/snapshot-files.ts';
 import { useLocalCluster } from '../support/local/use-cluster.ts';
 
@@ -214,6 +216,33 @@ describe('`snapshot prune` of a directory', () => {
     expect(snapshotFilesIn(directory('volume'))).toEqual(['later.db', 'later.db.json']);
     await restartWith(record);
   }, 60_000);
+
+  testAll(
+    'deletes nothing while the agents have no record of a backup, until the job passes the answer',
+    async () => {
+      const url = `node://${directory('forgotten')}`;
+      const save = async () => {
+        // Snapshots are named after the second in which they are taken.
+        await sleep(1_000);
+        succeeded(await plugin('snapshot', 'save', url, '--no-encryption'));
+      };
+      const nodes = cluster.members.map(({ name }) => name);
+      const pathOf = (node: string) => join(cluster.member(node).directory, 'state', historyFile);
+      await save();
+      const images = nodes.map((node) => ({ node, history: readFileSync(pathOf(node)) }));
+      await save();
+      await Promise.all(nodes.map((node) => cluster.killAgent(node)));
+      for (const { node, history } of images) writeFileSync(pathOf(node), history);
+      await Promise.all(nodes.map((node) => cluster.restartAgent(node)));
+      await save();
+      const before = snapshotFilesIn(directory('forgotten'));
+      const { stderr } = expectCode(await plugin('snapshot', 'prune', url, ...keepOne), 3);
+      expect(snapshotFilesIn(directory('forgotten'))).toEqual(before);
+      succeeded(await plugin('snapshot', 'prune', url, ...keepOne, '--accept', /intended-\w+/.exec(stderr)?.[0] ?? ''));
+      expect(snapshotFilesIn(directory('forgotten'))).toEqual(before.slice(2));
+    },
+    60_000,
+  );
 
   test.each([
     ['plain', []],

@@ -16,11 +16,11 @@ import { Deadline } from '../../../core/base/time/deadline.ts';
 import { omitUndefined } from '../../../core/base/encoding/defined.ts';
 import { failureToRecord } from '../../../core/base/protocol/failure-record.ts';
 import { SerialQueue } from '../../../core/base/async/serial-queue.ts';
-import { isAnswered } from '../../../core/data/snapshot/answers.ts';
+import { isOpen } from '../../../core/backups/questions.ts';
 import { damagedBackupText, whyArchived, type CatalogEntry } from '../../../core/backups/catalog.ts';
 import { isQuorumConfirmed } from '../../../core/data/snapshot/confirmed.ts';
 import { isInHistory, sortByHistory } from '../../../core/data/snapshot/lineage.ts';
-import { withoutSetAside } from '../../../core/data/snapshot/lines.ts';
+import { withoutSetAside } from '../../../core/data/snapshot/stored-histories.ts';
 import type { ListedFiles } from '../../../core/backups/list-files.ts';
 import { isSameCluster, type SnapshotManifest } from '../../../core/data/snapshot/manifest.ts';
 import {
@@ -40,7 +40,7 @@ import { readNamedSnapshot, type StoredSnapshot } from '../retain.ts';
 import { findPrefixes } from './find-prefixes.ts';
 import { assessBackupChain, type BackupChainInputs, type BackupChainAssessment } from './assess-chain.ts';
 import { whyLatestNeedsOtherKey } from './latest-key.ts';
-import { LineChecker, type BackupCheckContext } from './line-checks.ts';
+import { OwnerChecker, type BackupCheckContext } from './owner-checks.ts';
 import {
   wasRestoredSince,
   whyNoBundle,
@@ -64,6 +64,8 @@ const recentRunCount = 5;
 const staleAfterMs = 10 * 60_000;
 /** Timeout for the check before a backup, so that a slow store doesn't delay the backup. */
 const preBackupCheckTimeoutMs = 30_000;
+/** How long the other nodes wait for the backup that joins a fork. Its node may be gone. */
+const recorderTimeoutMs = 30 * 60_000;
 
 interface ScheduleAssessment extends BackupChainAssessment {
   /** The recent backups that have this cluster's identity and signature, but aren't in its history. Newest first. */
@@ -84,7 +86,7 @@ export interface CheckResult extends ScheduleAssessment {
  */
 export class BackupChainChecker {
   readonly #backups: BackupCheckContext;
-  readonly #lineChecker: LineChecker;
+  readonly #ownerChecker: OwnerChecker;
   readonly #savedChecks: PersistentCache;
   readonly #lastChecks = new Map<string, BackupChainStatus>();
   readonly #failures = new Map<string, CheckFailure>();
@@ -111,7 +113,7 @@ export class BackupChainChecker {
 
   constructor(backups: BackupCheckContext) {
     this.#backups = backups;
-    this.#lineChecker = new LineChecker(backups);
+    this.#ownerChecker = new OwnerChecker(backups);
     this.#savedChecks = new PersistentCache(
       join(backups.dependencies.stateDirectory, backupRecordsFolder, 'chains.json'),
     );
@@ -147,15 +149,13 @@ export class BackupChainChecker {
     return this.#failures.get(schedule);
   }
 
-  /**
-   * The unanswered questions from the last check that suggest this node was reverted to an earlier state, along with
-   * its settings.
-   */
-  async revertQuestions({ name, store }: ScheduleRecord): Promise<StoreQuestion[]> {
+  /** The unanswered questions from the last check that stop deletions. */
+  async unexplainedBackups({ name, store }: ScheduleRecord): Promise<StoreQuestion[]> {
     const check = await this.lastCheck(name);
     const questions = check?.store === store ? (check.questions ?? []) : [];
-    const { current } = this.#backups.history;
-    return questions.filter(({ kind, intended = '' }) => kind === 'set-back' && !isAnswered(current, intended));
+    return questions.filter(
+      (question) => ['rival', 'set-back'].includes(question.kind) && isOpen(question, this.#backups.history.current),
+    );
   }
 
   /**
@@ -227,12 +227,13 @@ export class BackupChainChecker {
     const { node, stores } = this.#backups;
     await this.#backups.load();
     await this.#backups.history.detectClockRollback();
+    await this.#backups.history.save();
     await this.#backups.machine.check(answers);
     const checkedAt = new Date().toISOString();
     await using openedStore = await stores.open({ name: schedule.store }, signal);
     const { store, definition } = openedStore;
     const { encryptTo } = chooseEncoding(schedule, definition);
-    const files = await this.#lineChecker.listIfSmall(schedule, store, signal);
+    const files = await this.#ownerChecker.listIfSmall(schedule, store, signal);
     const assess = () => this.#assessNewestChain(store, schedule, { recipients: encryptTo, files }, signal);
     let assessment = await assess();
     const savedCheck = await this.lastCheck(schedule.name);
@@ -240,7 +241,12 @@ export class BackupChainChecker {
     const settings = settingsOf(schedule, definition);
     const newerBackups = withNewerSettings([...assessment.trusted, ...assessment.copies], settings);
     const listing = { store, files, recent: assessment.recent.entries, hasNewerSettings: newerBackups.length > 0 };
-    const { questions, whyUnrecorded, silentNodes } = await this.#lineChecker.check(
+    const {
+      questions,
+      whyUnrecorded,
+      recorder = node,
+      silentNodes,
+    } = await this.#ownerChecker.check(
       { ...listing, schedule, settings, recipients: encryptTo, previousQuestions, answers },
       signal,
     );
@@ -298,9 +304,11 @@ export class BackupChainChecker {
     if (JSON.stringify({ ...previousCheck, at: checkedAt }) !== JSON.stringify(check)) {
       await this.#savedChecks.set(schedule.name, JSON.stringify(check));
     }
+    const isOthersTurn =
+      outdatedReason === whyUnrecorded && recorder !== node && Date.now() - Date.parse(since) < recorderTimeoutMs;
     return {
       ...assessment,
-      needsFull: assessment.needsFull ?? outdatedReason,
+      needsFull: assessment.needsFull ?? (isOthersTurn ? undefined : outdatedReason),
       bundleDefect,
       isInFuture: isInFuture(newestBackup?.manifest.time ?? 0, Date.now()),
     };
@@ -424,7 +432,7 @@ export class BackupChainChecker {
       if (entry.kind !== 'snapshot' || entry.manifest.schedule?.name !== name) continue;
       const { verified, outside, cluster } = entry.manifest;
       if (verified === undefined || outside !== undefined || !isSameCluster(cluster, owner.cluster)) continue;
-      if (!(await this.#lineChecker.isSigned(entry, owner))) continue;
+      if (!(await this.#ownerChecker.isSigned(entry, owner))) continue;
       this.#backups.history.detectWriterClash(entry.manifest);
       (isInHistory(entry.manifest, this.#backups.history.current) ? ownBackups : copies).push(entry);
     }

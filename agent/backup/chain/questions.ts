@@ -1,5 +1,5 @@
 /**
- * Compares the lines of backups in a store with this cluster's history, and raises the questions that only the
+ * Compares the backups in a store with this cluster's history, and raises the questions that only the
  * cluster's owner can answer. Pure.
  */
 import { hashOfRecipients } from '../../../core/backups/key-use.ts';
@@ -10,7 +10,7 @@ import {
   backupDigest,
   isAnswered,
   maxAnsweredBackups,
-  adoptedLineId,
+  adoptedHistoryId,
   adoptionId,
   keepAfterAllId,
   setAsideId,
@@ -32,29 +32,26 @@ import {
   type ListedBackup,
 } from '../../../core/data/snapshot/lineage.ts';
 import {
+  currentHistories,
   describeDifferences,
+  endedBeforeRebuild,
   firstSinceFork,
-  readLines,
-  recentForMs,
+  readHistories,
   sharesOrigin,
   takenMs,
   wasRevertedAfter,
+  withoutSetAside,
   writtenMs,
-  type Line,
-  type StoreLines,
-} from '../../../core/data/snapshot/lines.ts';
+  type StoredHistory,
+} from '../../../core/data/snapshot/stored-histories.ts';
 import { isSameCluster, type ClusterIdentity } from '../../../core/data/snapshot/manifest.ts';
 import { isInFuture } from '../../../core/data/snapshot/taken-at.ts';
 import { undoesNewKey, withNewerSettings, type Settings } from '../newer-settings.ts';
+import type { MemberFacts } from '../read-member.ts';
 
 const maxQuestions = 10;
-/**
- * The sort order of questions. `set-back` questions pause retention, so they come first, where `maxQuestions` won't cut
- * them off.
- */
-const priorityByKind = { 'set-back': 0, rival: 1, 'other-cluster': 1, 'left-behind': 2 };
-/** A clone with the same schedule writes its backup within this time of ours. */
-const sameTickWindowMs = 30 * 60_000;
+/** The questions that stop backups or deletions come first, where `maxQuestions` won't cut them off. */
+const priorityByKind = { 'set-back': 0, rival: 1, 'other-cluster': 2, 'left-behind': 3 };
 
 export interface SurveyedBackup extends ListedBackup {
   /** Whether the backup has this installation's signature. A clone's backups have it too. */
@@ -63,8 +60,8 @@ export interface SurveyedBackup extends ListedBackup {
 
 export interface ReviewContext {
   readonly cluster: ClusterIdentity;
-  /** According to this node's member. Undefined if the member doesn't answer, or if no backup is in question. */
-  readonly etcdClusterId: string | undefined;
+  /** Undefined if this node's member doesn't answer, or if no backup is in question. */
+  readonly member: Pick<MemberFacts, 'etcdClusterId' | 'revision'> | undefined;
   readonly history: BackupHistory;
   readonly schedule: { readonly name: string; readonly settings: Settings; readonly recipients: readonly string[] };
   /** The nodes whose agents don't answer. */
@@ -80,113 +77,102 @@ export interface StoreReview {
   readonly questions: readonly StoreQuestion[];
   /** Maps each ID that the owner may answer with to the entries that it adds to the history. */
   readonly offers: ReadonlyMap<string, BackupHistory>;
-  /**
-   * The answer IDs that the agent accepts without asking the owner, because its history shows that the backups in
-   * question are ours.
-   */
-  readonly provenIds: readonly string[];
+  /** The entries to add to the history without asking, because the facts or an earlier answer settle the matter. */
+  readonly settled: BackupHistory;
   /** Set if all questions are answered, but the store won't show that until the next backup. */
   readonly whyUnrecorded: string | undefined;
+  /**
+   * If our own backups have forked, the node that should take that backup. Agents that can't reach each other would
+   * otherwise all take one at the same time, and fork again.
+   */
+  readonly recorder?: string;
 }
 
-/** A group of related backups that aren't in this cluster's history. */
-interface UnknownBackups extends Line<SurveyedBackup> {
-  /** Whether resolving the snapshot name `latest` would pick or offer one of these backups. */
-  readonly isLive: boolean;
-}
+/** Related backups that aren't in this cluster's history. One answer covers them all. */
+type UnknownBackups = StoredHistory<SurveyedBackup>;
 
 export function reviewStore(backups: readonly SurveyedBackup[], context: ReviewContext): StoreReview {
-  const { cluster, history, silentNodes } = context;
-  const { all, live } = readLinesWithAndWithoutCa(backups);
-  const knownBackups = findKnownBackups(backups, context);
+  const { cluster, history } = context;
+  // Like `latest`, ignore manifests that have no signature at all.
+  const signedBackups = backups.filter(({ isSigned, manifest }) => isSigned || manifest.signature !== undefined);
+  const knownBackups = findKnownBackups(signedBackups, context);
   const ownBackups = [...knownBackups].filter(
     ({ manifest, isSigned }) => isSigned && isSameCluster(manifest.cluster, cluster),
   );
+  const currentHeads = findCurrentHeads(signedBackups);
   const offers = shrinkOffers(ownBackups, history);
-  const provenIds: string[] = [];
+  const settled: BackupHistory[] = [];
   const questions: StoreQuestion[] = [];
-  const groups = groupUnknownBackups({ all, live }, knownBackups, ownBackups);
-  for (const group of groups) {
+  const unknownBackups = signedBackups.filter((backup) => !knownBackups.has(backup));
+  const copies = unknownBackups.filter(({ isSigned }) => isSigned);
+  const unansweredCopies = new Set(withoutSetAside(copies, history));
+  for (const group of groupUnknownBackups(unknownBackups)) {
     const { head } = group;
-    const { node, time, lineage } = head.manifest;
-    const adoptableBackups = group.backups.slice(0, maxAnsweredBackups);
-    // A rebuild inherits the IDs of an adoption, but not its list of backups, which would then never expire. Ask again
-    // with new IDs. The old ones must not count, because this may be a rehearsal.
-    const wasAdopted = [adoptedLineId(head), adoptionId(adoptableBackups)].some((id) => isAnswered(history, id));
-    const forgottenAt = wasAdopted ? history.rebuilt?.at : undefined;
-    const setAsideAnswerId = forgottenAt === undefined ? setAsideId(head) : keepAfterAllId(head);
-    const classification = classify(group, ownBackups, context);
-    const isSilent = head.isSigned && silentNodes.includes(node);
     const isThisCluster = isSameCluster(head.manifest.cluster, cluster);
-    const isRival = classification?.kind === 'rival' && !isSilent;
-    const doubts = isThisCluster ? doubtsAboutAdoption(head, { ownBackups, isRival }, context) : {};
-    const adoptAnswerId =
-      isThisCluster && doubts.adoptableAt === undefined ? adoptionId(adoptableBackups, forgottenAt) : undefined;
-    offers.set(setAsideAnswerId, withAnswer(history, { id: setAsideAnswerId }));
-    if (adoptAnswerId !== undefined) {
-      offers.set(
-        adoptAnswerId,
-        historyAfterAdoption(
-          context,
-          { backups: adoptableBackups, own: ownBackups },
-          { ours: adoptAnswerId, intended: setAsideId(head), line: adoptedLineId(head) },
-        ),
-      );
+    const [intended, ours] = [setAsideId(head), isThisCluster ? adoptionId(group.backups) : undefined];
+    const setAside = historyAfterSettingAside(group, history);
+    offers.set(intended, setAside);
+    if (ours !== undefined) {
+      const { adoption, grace } = historyAfterAdoption(group, ownBackups, context);
+      offers.set(ours, mergeHistories(adoption, grace));
+      if (inheritsAdoption(head, ours, context)) settled.push(adoption);
     }
-    if (classification === undefined || isAnswered(history, setAsideAnswerId)) continue;
+    if (isAnswered(history, intended)) {
+      // A rebuild inherits only an answer's ID, and earlier releases recorded nothing else.
+      settled.push({ ...setAside, answers: [] });
+      continue;
+    }
+    const classification = classify(group, { ownBackups, currentHeads }, context);
+    if (classification === undefined) continue;
+    // Earlier releases let time settle some questions. An upgrade doesn't reopen those: the backups stay.
+    const wasSettled =
+      classification.kind !== 'left-behind' &&
+      context.previousQuestions.some((question) => question.intended === intended && question.kind === 'left-behind');
+    if (wasSettled || (head.isSigned && !unansweredCopies.has(head))) {
+      settled.push(setAside);
+      continue;
+    }
+    const isFork = currentHeads.size > 1;
     questions.push({
       ...classification,
-      ...doubts,
-      name: head.name,
-      node,
-      time,
-      cluster: head.manifest.cluster.name,
-      count: adoptableBackups.length,
-      isSigned: head.isSigned,
-      isSilent,
-      isFork: live.length > 1,
-      intended: setAsideAnswerId,
-      ...omitUndefined({ ours: adoptAnswerId, writer: lineage?.writer, number: lineage?.number }),
+      ...describeGroup(group, ownBackups, context),
+      isFork,
+      intended,
+      ...omitUndefined({ ours }),
     });
   }
   const isLatestAmbiguous =
-    ownBackups.length > 0 && (live.length > 1 || live.some(({ head }) => !knownBackups.has(head)));
-  for (const { head } of isLatestAmbiguous ? live : []) {
-    // Our next backup will supersede the lines that it descends from, so they need no action. Our other lines must be
-    // set aside explicitly, by ID.
+    ownBackups.length > 0 && (currentHeads.size > 1 || [...currentHeads].some((head) => !knownBackups.has(head)));
+  const isAdopted = answeredBackups(history, 'adopted');
+  for (const head of isLatestAmbiguous ? currentHeads : []) {
+    // Our next backup will supersede the backups that it descends from. Our other heads must be set aside by ID.
     const willBeSuperseded =
       ownBackups.includes(head) && (head.manifest.lineage?.writer ?? '') in recentAncestors(history);
     if (willBeSuperseded || !knownBackups.has(head)) continue;
-    provenIds.push(setAsideId(head));
-    offers.set(setAsideId(head), withAnswer(history, { id: setAsideId(head) }));
+    const ids = [setAsideId(head), ...(isAdopted(head) ? [adoptedHistoryId(head)] : [])];
+    settled.push(...ids.filter((id) => !isAnswered(history, id)).map((id) => withAnswer(history, { id })));
   }
-  const isSettled = questions.every(({ kind }) => kind === 'left-behind');
-  const isUnrecorded = (isLatestAmbiguous && isSettled) || endsWithAcceptedShrink(ownBackups, context);
+  const ownHeads = [...currentHeads].filter((head) => ownBackups.includes(head));
+  const recorder = ownHeads.length > 1 ? ownHeads.map(({ manifest }) => manifest.node).sort()[0] : undefined;
+  const isExplained = questions.every(({ kind }) => kind === 'left-behind');
+  const isUnrecorded = (isLatestAmbiguous && isExplained) || endsWithAcceptedShrink(ownBackups, context);
   return {
     questions: questions.sort((a, b) => priorityByKind[a.kind] - priorityByKind[b.kind]).slice(0, maxQuestions),
     offers,
-    provenIds,
+    settled: settled.reduce(mergeHistories, emptyHistory),
     whyUnrecorded: isUnrecorded ? 'the store does not yet show which backup is the latest' : undefined,
+    ...omitUndefined({ recorder }),
   };
 }
 
 /**
- * Groups the backups into lines as `latest` would, both with and without verifying signatures against our CA. A line is
- * live if either view says so. Otherwise a forged manifest could hide a line by claiming to replace it. Like `latest`,
- * ignores manifests that have no signature at all.
+ * The backups that `latest` would pick or offer without a cluster, both with and without our CA. Otherwise a forged
+ * manifest could hide a history by claiming to replace it.
  */
-function readLinesWithAndWithoutCa(backups: readonly SurveyedBackup[]): StoreLines<SurveyedBackup> {
-  const signedBackups = backups.filter(({ isSigned, manifest }) => isSigned || manifest.signature !== undefined);
-  const linesWithoutCa = readLines(signedBackups);
-  if (signedBackups.every(({ isSigned }) => isSigned)) return linesWithoutCa;
-  const linesWithCa = readLines(
-    signedBackups.filter(({ isSigned }) => isSigned),
-    { isSigned: true },
-  );
-  const hiddenLines = linesWithCa.all.filter(({ head }) => !linesWithoutCa.all.some((line) => line.head === head));
-  const liveHeads = new Set([...linesWithCa.live, ...linesWithoutCa.live].map(({ head }) => head));
-  const allLines = [...hiddenLines, ...linesWithoutCa.all];
-  return { all: allLines, live: allLines.filter(({ head }) => liveHeads.has(head)) };
+function findCurrentHeads(backups: readonly SurveyedBackup[]): ReadonlySet<SurveyedBackup> {
+  const ourSigned = backups.filter(({ isSigned }) => isSigned);
+  const withCa = ourSigned.length === backups.length ? [] : readHistories(ourSigned, { isSigned: true });
+  return new Set([readHistories(backups), withCa].flatMap(currentHistories).map(({ head }) => head));
 }
 
 /** The backups that our history accounts for, so that the owner needn't be asked about them. */
@@ -208,59 +194,48 @@ function findKnownBackups(backups: readonly SurveyedBackup[], context: ReviewCon
   return knownBackups;
 }
 
-/** One group for each line that isn't ours, and one for the unknown backups within our own lines. */
-function groupUnknownBackups(
-  { all, live }: StoreLines<SurveyedBackup>,
-  knownBackups: ReadonlySet<SurveyedBackup>,
-  ownBackups: readonly SurveyedBackup[],
-): UnknownBackups[] {
-  const ungrouped = new Set(all.flatMap(({ backups }) => backups).filter((backup) => !knownBackups.has(backup)));
-  const groups = all
-    .filter(({ head }) => !knownBackups.has(head))
-    .map((line) => {
-      const backups = line.backups.slice(line.backups.indexOf(line.head)).filter((backup) => ungrouped.delete(backup));
-      return { head: line.head, backups, isLive: live.includes(line) };
-    });
-  // Group the remaining unknown backups. They have no sequence number, were taken without a quorum, or were signed by a
-  // CA that has since been replaced.
-  const lastOwnFullBackupMs = Math.max(
-    ...ownBackups.filter(({ manifest }) => manifest.increment === undefined).map(writtenMs),
-  );
-  for (const line of all) {
-    const backups = line.backups.filter((backup) => ungrouped.delete(backup));
-    const [head] = backups;
-    if (head !== undefined) {
-      groups.push({
-        head,
-        backups,
-        isLive: takenMs(head) > lastOwnFullBackupMs - (head.isSigned ? sameTickWindowMs : 0),
-      });
-    }
-  }
-  return groups;
+/** Backups with our signature are grouped apart, so that an answer about a forged manifest doesn't cover them. */
+function groupUnknownBackups(unknownBackups: readonly SurveyedBackup[]): UnknownBackups[] {
+  const ungrouped = new Set(unknownBackups);
+  return [...Map.groupBy(unknownBackups, ({ isSigned }) => isSigned).values()]
+    .flatMap((backups) => readHistories(backups))
+    .flatMap(({ head, backups }) => {
+      // Backups after the head have no number, or were taken without a quorum. An answer about the head can't cover them.
+      const index = backups.indexOf(head);
+      return [backups.slice(index), backups.slice(0, index)];
+    })
+    .map((backups) => backups.filter((backup) => ungrouped.delete(backup)).slice(0, maxAnsweredBackups))
+    .flatMap((backups) => (backups[0] === undefined ? [] : { head: backups[0], backups }));
 }
 
 type Classification = Pick<StoreQuestion, 'kind' | 'hasNewerSettings' | 'newerKey'>;
 
+/** `left-behind` if the backups are explained, and only take up space. Undefined if they aren't our business. */
 function classify(
   group: UnknownBackups,
-  ownBackups: readonly SurveyedBackup[],
+  {
+    ownBackups,
+    currentHeads,
+  }: { readonly ownBackups: readonly SurveyedBackup[]; readonly currentHeads: ReadonlySet<SurveyedBackup> },
   context: ReviewContext,
 ): Classification | undefined {
-  const { head, isLive } = group;
+  const { head } = group;
   const { cluster, history } = context;
-  // Report another cluster's backups only once we have backups of our own that they could be mistaken for.
   if (!isSameCluster(head.manifest.cluster, cluster)) {
-    return isLive && ownBackups.length > 0 ? { kind: 'other-cluster' } : undefined;
+    // Ask about another cluster's last backup, once we have backups of our own that it could be mistaken for.
+    const isLast =
+      [...currentHeads].find(({ manifest }) => isSameCluster(manifest.cluster, head.manifest.cluster)) === head;
+    return isLast && ownBackups.length > 0 ? { kind: 'other-cluster' } : undefined;
   }
-  const isBeforeRebuild = takenMs(head) < Date.parse(history.rebuilt?.at ?? '');
-  if (isBeforeRebuild && (!isLive || firstSinceFork(ownBackups, head) === undefined)) return { kind: 'left-behind' };
-  const revert = detectRevert(group, ownBackups, context);
-  // If the other line has newer settings, report the revert even when that line is no longer live, because our settings
-  // are still outdated.
-  if (revert !== undefined && (isLive || revert.hasNewerSettings === true)) return revert;
-  const isRelated = head.isSigned && sharesOrigin(head.manifest, history);
-  return { kind: isLive && (ownBackups.length > 0 || isRelated) ? 'rival' : 'left-behind' };
+  if (endedBeforeRebuild(head, cluster, history.rebuilt?.at)) return { kind: 'left-behind' };
+  if (head.isSigned) return detectRevert(group, ownBackups, context) ?? { kind: 'rival' };
+  // Backups under another CA are explained if we wrote them before our CA was replaced, or if their successor has
+  // answered for them, and as long as `latest` can't pick one.
+  const isAccountedFor =
+    !currentHeads.has(head) ||
+    (ownBackups.length === 0 && head.manifest.lineage !== undefined && isInHistory(head.manifest, history));
+  const isNewest = ownBackups.length > 0 && ownBackups.every((backup) => takenMs(head) > writtenMs(backup));
+  return { kind: isAccountedFor && !isNewest ? 'left-behind' : 'rival' };
 }
 
 /**
@@ -273,7 +248,7 @@ function detectRevert(
   ownBackups: readonly SurveyedBackup[],
   { history, schedule, silentNodes, startedMs, nowMs, previousQuestions }: ReviewContext,
 ): Classification | undefined {
-  if (!head.isSigned || head.manifest.lineage === undefined) return undefined;
+  if (head.manifest.lineage === undefined) return undefined;
   const recipientsHash = hashOfRecipients(schedule.recipients);
   const previousQuestion = previousQuestions.find(
     ({ intended, isSilent }) => intended === setAsideId(head) && isSilent !== true,
@@ -290,9 +265,7 @@ function detectRevert(
   // at the time of the image.
   const wasTakenSinceStartup = takenMs(head) >= startedMs && !isInFuture(takenMs(head), nowMs);
   if (wasTakenSinceStartup || silentNodes.includes(head.manifest.node)) return undefined;
-  const scheduleBackups = backups.filter(
-    ({ manifest, isSigned }) => isSigned && manifest.schedule?.name === schedule.name,
-  );
+  const scheduleBackups = backups.filter(({ manifest }) => manifest.schedule?.name === schedule.name);
   const [newerBackup] = withNewerSettings(scheduleBackups.slice(0, 1), schedule.settings);
   const isContinued =
     firstSinceFork(ownBackups, head) === undefined &&
@@ -307,62 +280,76 @@ function detectRevert(
   };
 }
 
-/**
- * Says how the cluster that wrote `head` differs from this one, and withholds adoption while that cluster may still be
- * running. A copy has this cluster's UID, and often its name. But a copy that was seeded from a snapshot has another
- * etcd cluster ID, and a clone of the disks shows itself as a rival.
- */
-function doubtsAboutAdoption(
-  head: SurveyedBackup,
-  { ownBackups, isRival }: { readonly ownBackups: readonly SurveyedBackup[]; readonly isRival: boolean },
-  { cluster, etcdClusterId, nowMs }: ReviewContext,
-): Pick<StoreQuestion, 'differences' | 'adoptableAt'> {
+/** What the owner needs in order to answer. A copy has this cluster's UID, and often its name. */
+function describeGroup(
+  { head: { name, manifest, isSigned }, backups }: UnknownBackups,
+  ownBackups: readonly SurveyedBackup[],
+  { cluster, member, silentNodes }: ReviewContext,
+): Omit<StoreQuestion, 'kind'> {
+  const { node, time, lineage, revision } = manifest;
   const newestOwn = newestFullFirst(ownBackups)[0]?.manifest;
-  const differences = describeDifferences(head.manifest, {
+  const differences = describeDifferences(manifest, {
     name: cluster.name,
-    etcdClusterId: etcdClusterId ?? newestOwn?.cluster.etcdClusterId,
+    etcdClusterId: member?.etcdClusterId ?? newestOwn?.cluster.etcdClusterId,
     members: newestOwn?.members.map(({ name }) => name) ?? [],
   });
-  const isSameEtcd = head.manifest.cluster.etcdClusterId === (etcdClusterId ?? newestOwn?.cluster.etcdClusterId);
-  const recentUntilMs = writtenMs(head) + recentForMs(head);
-  const mayBeRunning = (isRival || !isSameEtcd) && nowMs < recentUntilMs;
   return {
-    ...(differences.length > 0 && { differences }),
-    ...(mayBeRunning && { adoptableAt: new Date(recentUntilMs).toISOString() }),
+    name,
+    node,
+    time,
+    cluster: manifest.cluster.name,
+    count: backups.length,
+    isSigned,
+    isSilent: isSigned && silentNodes.includes(node),
+    isAhead: revision > (member?.revision ?? newestOwn?.revision ?? 0),
+    ...(differences.length > 0 && isSameCluster(manifest.cluster, cluster) && { differences }),
+    ...omitUndefined({ writer: lineage?.writer, number: lineage?.number }),
   };
 }
 
-/**
- * The history entries that adopt `backups`. Only signed manifests may add to the history's writers, because an unsigned
- * one could name the writers of a running clone.
- */
-function historyAfterAdoption(
-  { history, nowMs }: ReviewContext,
-  { backups, own: ownBackups }: Readonly<Record<'backups' | 'own', readonly SurveyedBackup[]>>,
-  ids: Readonly<Record<'ours' | 'intended' | 'line', string>>,
-): BackupHistory {
+/** Only signed manifests count, because an unsigned one could name the writers of a running clone. */
+function writersOf(backups: readonly SurveyedBackup[]): BackupHistory['writers'] {
   const writers: BackupHistory['writers'] = {};
-  const adoptedDigests: string[] = [];
-  for (const backup of backups) {
-    const { lineage } = backup.manifest;
-    if (!backup.isSigned || lineage === undefined) adoptedDigests.push(backupDigest(backup));
-    else writers[lineage.writer] = Math.max(lineage.number, writers[lineage.writer] ?? 0);
+  for (const lineage of backups.flatMap(({ isSigned, manifest }) => (isSigned ? (manifest.lineage ?? []) : []))) {
+    writers[lineage.writer] = Math.max(lineage.number, writers[lineage.writer] ?? 0);
   }
-  const releasedDigests = releasedByAdoption(backups, ownBackups).map(backupDigest);
-  const setAsideUpdate = withAnswer(history, { id: ids.intended });
-  return [
-    { ...setAsideUpdate, writers },
-    withAnswer(history, { id: ids.ours, adopted: adoptedDigests, released: releasedDigests }),
-    adoptedDigests.length === 0 ? emptyHistory : withAnswer(history, { id: ids.line }),
-    decisionNow(history, nowMs),
-    decisionNow({ writers }, nowMs),
+  return writers;
+}
+
+function historyAfterSettingAside({ head, backups }: UnknownBackups, history: BackupHistory): BackupHistory {
+  return { ...withAnswer(history, { id: setAsideId(head) }), setAside: writersOf(backups) };
+}
+
+/** The history entries that adopt the backups, and those that start the week of grace. */
+function historyAfterAdoption(
+  { head, backups }: UnknownBackups,
+  ownBackups: readonly SurveyedBackup[],
+  { history, nowMs }: ReviewContext,
+): Record<'adoption' | 'grace', BackupHistory> {
+  const writers = writersOf(backups);
+  const adopted = backups.filter(({ isSigned, manifest }) => !isSigned || !manifest.lineage).map(backupDigest);
+  const released = releasedByAdoption(backups, ownBackups).map(backupDigest);
+  const adoption = [
+    { ...withAnswer(history, { id: setAsideId(head) }), writers },
+    withAnswer(history, { id: adoptionId(backups), adopted, released }),
+    adopted.length === 0 ? emptyHistory : withAnswer(history, { id: adoptedHistoryId(head) }),
   ].reduce(mergeHistories);
+  return { adoption, grace: mergeHistories(decisionNow(history, nowMs), decisionNow({ writers }, nowMs)) };
+}
+
+/** A rebuild inherits the IDs of an adoption. The list of its backups is too long for a manifest, so we restore it. */
+function inheritsAdoption(head: SurveyedBackup, id: string, { history }: ReviewContext): boolean {
+  return (
+    takenMs(head) < Date.parse(history.rebuilt?.at ?? '') &&
+    (isAnswered(history, id) || isAnswered(history, adoptedHistoryId(head))) &&
+    !isAnswered(history, keepAfterAllId(head))
+  );
 }
 
 /**
  * The adopted backups to exempt from the retention rule that keeps a backup if all later ones hold less data. Exempts
  * those that merely have higher revisions, as after a revert, and those whose size drop is no longer reported by their
- * own line.
+ * own history.
  */
 function releasedByAdoption(
   adoptedBackups: readonly SurveyedBackup[],

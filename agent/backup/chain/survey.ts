@@ -100,8 +100,8 @@ async function listUpTo(store: Store, maxFiles: number, signal: AbortSignal): Pr
 
 /**
  * Selects the files of the newest backups, up to the number that one answer from the owner can cover. The last backups
- * under each name prefix take priority: another cluster's line of backups stays live however old it is, and the owner's
- * answer about that line refers to its last backup.
+ * under each name prefix take priority: another cluster's backups need an answer however old they are, and the answer
+ * refers to the last one.
  */
 function newestBackupFiles(files: ListedFiles): ListedFiles {
   const names = [...files.keys()]

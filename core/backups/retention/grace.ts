@@ -10,10 +10,12 @@ import {
   type DatedBackup,
   type ListedBackup,
 } from '../../data/snapshot/lineage.ts';
-import { takenMs } from '../../data/snapshot/lines.ts';
+import { takenMs, writtenMs } from '../../data/snapshot/stored-histories.ts';
 import type { BackupLineage } from '../../data/snapshot/manifest.ts';
+import { isInFuture } from '../../data/snapshot/taken-at.ts';
+import { hashOfRecipients } from '../key-use.ts';
 
-const graceMs = 7 * 86_400_000;
+export const graceMs = 7 * 86_400_000;
 /** After this many weeks in a row with a restore, restores count as routine. */
 const routineWeeks = 4;
 
@@ -79,14 +81,15 @@ function followsDecision(backup: BackupLineage | undefined, previous: BackupLine
 
 /**
  * After a change of key, nobody may be able to open the new backups: only the owner can tell whether the recipient is
- * right. So the last full backup of the earlier key stays for a week, counted from the next full backup. That one stays
- * too, or the week would begin again with each backup that replaces it.
+ * right. So the last full backup of the earlier key stays for a week, counted from the next full backup. Unless the
+ * history has that backup's time, it stays too, or the week would begin again with each backup that replaces it.
  * @param ownBackups newest first.
  * @param isExpired whether the rules would delete a backup.
  * @returns why each of those backups stays.
  */
 export function findBackupsOfReplacedKeys(
   ownBackups: readonly DatedBackup<ListedBackup>[],
+  { keys = [] }: BackupHistory,
   isExpired: (backup: ListedBackup) => boolean,
 ): ReadonlyMap<ListedBackup, string> {
   const reasons = new Map<ListedBackup, string>();
@@ -100,12 +103,16 @@ export function findBackupsOfReplacedKeys(
     if (recipients.length === 0) break;
     const next = fullBackups[index - 1];
     if (next !== undefined && isExpired(entry) && !recipients.some((recipient) => newerRecipients.has(recipient))) {
-      // A clock that was behind must not shorten the week.
-      const endMs = Math.max(timeMs, next.timeMs) + graceMs;
+      const newKey = hashOfRecipients(next.entry.manifest.stored?.encryptTo ?? []);
+      const sinceMs = Date.parse(keys.find((key) => key.recipients === newKey)?.since ?? '');
+      // The record may be of an earlier use of that key, or from a wrong clock, which must not shorten the week.
+      const isNextFirst = (next.entry.manifest.lineage?.after ?? entry.name) === entry.name;
+      const isOnRecord = sinceMs >= (isNextFirst ? next.timeMs : timeMs) && !isInFuture(sinceMs, writtenMs(next.entry));
+      const endMs = Math.max(timeMs, isOnRecord ? sinceMs : next.timeMs) + graceMs;
       if (endMs <= (ownBackups[0]?.timeMs ?? 0)) break;
       const until = `so it stays until ${new Date(endMs).toISOString().slice(0, 10)}`;
       reasons.set(entry, `it is the last one with an earlier key, ${until}`);
-      if (!reasons.has(next.entry)) reasons.set(next.entry, `it dates a change of key, ${until}`);
+      if (!isOnRecord && !reasons.has(next.entry)) reasons.set(next.entry, `it dates a change of key, ${until}`);
     }
     for (const recipient of recipients) newerRecipients.add(recipient);
   }

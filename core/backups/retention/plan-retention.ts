@@ -3,18 +3,12 @@
  * prune`.
  */
 import { setImmediate } from 'node:timers/promises';
-import { answeredBackups, isAdoptionId, isAnswered } from '../../data/snapshot/answers.ts';
+import { answeredBackups } from '../../data/snapshot/answers.ts';
 import { isQuorumConfirmed } from '../../data/snapshot/confirmed.ts';
 import { BackupChains } from '../../data/snapshot/increment/chain.ts';
-import {
-  sortByHistory,
-  withAncestorsOf,
-  type DatedBackup,
-  descendsFrom,
-  type ListedBackup,
-} from '../../data/snapshot/lineage.ts';
-import { findHeads, maxRecentMs, writtenMs } from '../../data/snapshot/lines.ts';
-import type { SnapshotManifest, NamedBackup } from '../../data/snapshot/manifest.ts';
+import { sortByHistory, withAncestorsOf, type DatedBackup, type ListedBackup } from '../../data/snapshot/lineage.ts';
+import { endedBeforeRebuild, findHeads, isAncestor, withoutSetAside } from '../../data/snapshot/stored-histories.ts';
+import type { NamedBackup } from '../../data/snapshot/manifest.ts';
 import { isInFuture } from '../../data/snapshot/taken-at.ts';
 import type { RetentionCandidate } from './candidate.ts';
 import { findBackupsInGrace, findBackupsOfReplacedKeys } from './grace.ts';
@@ -42,6 +36,8 @@ export interface CatalogCandidate<Entry extends CatalogSnapshot> extends Retenti
 export interface RetentionPlan<Entry extends CatalogSnapshot> extends RetentionResult<CatalogCandidate<Entry>> {
   /** Set if the snapshots that stay take more than the rules' size limit. */
   readonly warning: string | undefined;
+  /** The last backup of each unexplained copy of this installation. Nothing is removed while there is one. */
+  readonly unexplained: readonly Entry[];
 }
 
 export interface RetentionOptions {
@@ -73,34 +69,68 @@ export async function planRetention<Entry extends CatalogSnapshot>(
   const foreignReasons = await findForeignBackups(scheduleEntries, owner, signal);
   const ownBackups = sortByHistory(scheduleEntries.filter((entry) => !foreignReasons.has(entry)));
   const whyInGrace = findBackupsInGrace(ownBackups, owner.history);
-  const protectedBy = (copies: readonly Entry[]) => {
-    const whyShared = findSharedBackups(ownBackups, copies);
-    return (backup: Entry) => whyInGrace(backup) ?? whyShared(backup.manifest);
-  };
-  const cloneBackups = [...foreignReasons].flatMap(([entry, { kind }]) => (kind === 'clone' ? [entry] : []));
-  const plan = planExcludingForeign(foreignReasons, scheduleEntries, protectedBy(cloneBackups), options);
-  const adoptedEntries = new Set([...foreignReasons.keys()].filter(answeredBackups(owner.history, 'adopted')));
+  const isAdopted = answeredBackups(owner.history, 'adopted');
+  const copies = [...foreignReasons].flatMap(([entry, { kind }]) =>
+    kind === 'clone' && !isAdopted(entry) ? entry : [],
+  );
+  const { unexplained, whyNeeded } = findClaimsOfCopies(copies, ownBackups, owner);
+  const whyStays = (backup: Entry) => whyNeeded(backup) ?? whyInGrace(backup);
+  const plan = { ...planExcludingForeign(foreignReasons, scheduleEntries, whyStays, options), unexplained };
+  const adoptedEntries = new Set([...foreignReasons.keys()].filter(isAdopted));
   if (adoptedEntries.size === 0) return plan;
   // Decide on adopted backups in a second pass. Their signatures haven't been checked, so they must not cause any other
   // backup to be deleted.
   const unadoptedReasons = new Map([...foreignReasons].filter(([entry]) => !adoptedEntries.has(entry)));
-  const otherWriters = [...unadoptedReasons.keys()].filter(({ manifest }) => manifest.lineage);
-  // If their line has continued since the adoption, it belongs to a cluster that is still running, whoever signs it.
-  const whyLineStays = protectedBy(otherWriters);
-  // A copy that shares an adoption with us has its own rules for those backups, although it doesn't descend from them.
-  const otherAdopter = recentCopies(ownBackups, otherWriters).find(({ manifest }) =>
-    manifest.lineage?.accepted?.some((id) => isAdoptionId(id) && isAnswered(owner.history, id)),
+  // If their history has gone on since the adoption, it belonged to a running cluster, whoever signs it.
+  const otherHeads = findHeads(
+    [...unadoptedReasons].flatMap(([entry, { kind }]) => (kind === 'untrusted' ? entry : [])),
   );
-  const whyAdoptedStays = (backup: Entry) =>
-    whyLineStays(backup) ??
-    (otherAdopter && `another copy of this cluster may have adopted it too, and wrote ${otherAdopter.name}`);
+  const whyAdoptedStays = (backup: Entry) => {
+    const later = otherHeads.find((head) => isAncestor(backup, head));
+    return whyStays(backup) ?? (later && `its cluster has gone on, and wrote ${later.name}`);
+  };
   const planWithAdopted = planExcludingForeign(unadoptedReasons, scheduleEntries, whyAdoptedStays, options);
   const mergeDecisions = (list: 'keep' | 'remove') =>
     [
       ...plan[list].filter(({ snapshot }) => !adoptedEntries.has(snapshot.entry)),
       ...planWithAdopted[list].filter(({ snapshot }) => adoptedEntries.has(snapshot.entry)),
     ].sort(newerFirst);
-  return { warning: planWithAdopted.warning, keep: mergeDecisions('keep'), remove: mergeDecisions('remove') };
+  return { ...plan, warning: planWithAdopted.warning, keep: mergeDecisions('keep'), remove: mergeDecisions('remove') };
+}
+
+/**
+ * What must stay for the sake of the backups that have our signature, although we didn't write them.
+ * - An unexplained one stops all deletions.
+ * - Those that a rebuild has left behind may be from a cluster that is still running, if the rebuild was a rehearsal. So
+ * everything from before the rebuild stays until the owner has answered.
+ * - An increment that the owner keeps would be useless without the backups that it builds on.
+ */
+function findClaimsOfCopies<Entry extends CatalogSnapshot>(
+  copies: readonly Entry[],
+  ownBackups: readonly DatedBackup<Entry>[],
+  { cluster, history }: SnapshotOwner,
+): { readonly unexplained: readonly Entry[]; readonly whyNeeded: (backup: Entry) => string | undefined } {
+  const rebuiltAt = history.rebuilt?.at;
+  const verifiedCopies = copies.filter(({ manifest }) => manifest.verified !== undefined);
+  const { unexplained = [], leftBehind: [leftBehind] = [] } = Object.groupBy(
+    findHeads(withoutSetAside(verifiedCopies, history)),
+    (head) => (endedBeforeRebuild(head, cluster, rebuiltAt) ? 'leftBehind' : 'unexplained'),
+  );
+  const chains = new BackupChains([...ownBackups.map(({ entry }) => entry), ...copies]);
+  const dependents = new Map<Entry, Entry>();
+  for (const copy of copies) {
+    const links = chains.chainOf(copy);
+    if (typeof links !== 'string') for (const link of links) dependents.set(link, copy);
+  }
+  const whyNeeded = (backup: Entry) => {
+    if (unexplained[0] !== undefined) return `nothing is deleted while ${unexplained[0].name} is unexplained`;
+    if (leftBehind !== undefined && backup.manifest.lineage?.rebuiltAt !== rebuiltAt) {
+      return `it is from before a rebuild, and nobody has said what becomes of ${leftBehind.name}`;
+    }
+    const dependent = dependents.get(backup);
+    return dependent && `${dependent.name} needs it`;
+  };
+  return { unexplained, whyNeeded };
 }
 
 /**
@@ -135,7 +165,7 @@ function planExcludingForeign<Entry extends CatalogSnapshot>(
   entries: readonly Entry[],
   whyProtected: (backup: Entry) => string | undefined,
   { rules, owner, schedule, inUse: isInUse, nowMs }: RetentionOptions,
-): RetentionPlan<Entry> {
+): Omit<RetentionPlan<Entry>, 'unexplained'> {
   const { cluster } = owner;
   const datedBackups = sortByHistory(entries.filter((entry) => !foreignReasons.has(entry)));
   const isReleased = answeredBackups(owner.history, 'released');
@@ -179,7 +209,9 @@ function planExcludingForeign<Entry extends CatalogSnapshot>(
   }));
   const removals = [...decisions.remove, ...incrementDecisions.remove, ...duplicateDecisions];
   const expiredEntries = new Set<ListedBackup>(removals.map(({ snapshot }) => snapshot.entry));
-  const replacedKeyReasons = findBackupsOfReplacedKeys(datedBackups, (backup) => expiredEntries.has(backup));
+  const replacedKeyReasons = findBackupsOfReplacedKeys(datedBackups, owner.history, (backup) =>
+    expiredEntries.has(backup),
+  );
   const whyStays = (backup: Entry) => whyProtected(backup) ?? replacedKeyReasons.get(backup);
   const protectedDecisions = removals.flatMap(({ snapshot }) => {
     const why = whyStays(snapshot.entry);
@@ -378,38 +410,4 @@ export function selectIncrementalsToKeep(
     reasons.set(increment.name, 'less than two days old');
   }
   return reasons;
-}
-
-/**
- * Protects the backups that a clone and its original both descend from. Each cluster applies its own retention rules,
- * so neither may delete these shared backups.
- * @param ownBackups this cluster's backups, newest first.
- * @param copies the backups that other copies of the cluster wrote.
- * @returns a function that says why one of this cluster's backups must be kept.
- */
-function findSharedBackups(
-  ownBackups: readonly DatedBackup<ListedBackup>[],
-  copies: readonly ListedBackup[],
-): (manifest: SnapshotManifest) => string | undefined {
-  const recentCloneBackups = recentCopies(ownBackups, copies);
-  const heads = findHeads(recentCloneBackups);
-  return ({ lineage }) => {
-    const descendant =
-      lineage === undefined
-        ? recentCloneBackups[0]
-        : heads.find(({ manifest }) => manifest.lineage !== undefined && descendsFrom(manifest.lineage, lineage));
-    return descendant && `another copy of this cluster descends from it, and wrote ${descendant.name}`;
-  };
-}
-
-/** The backups of those other copies of the cluster that may still be running. */
-function recentCopies(
-  ownBackups: readonly DatedBackup<ListedBackup>[],
-  copies: readonly ListedBackup[],
-): ListedBackup[] {
-  // Count from the newest backup, whose time the store has confirmed, because this machine's clock may be ahead.
-  const nowMs = ownBackups[0]?.timeMs ?? 0;
-  // Treat another copy of the cluster as active for the full `maxRecentMs` after its last backup. Resolving `latest`
-  // may use a shorter time, but deleting backups needs stronger evidence.
-  return copies.filter((copy) => nowMs - writtenMs(copy) < maxRecentMs);
 }

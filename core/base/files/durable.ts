@@ -195,6 +195,16 @@ export async function createDurably(path: string, content: string | Uint8Array, 
   await syncDirectory(dirname(path));
 }
 
+/**
+ * Writes over the start of an existing file. On most file systems, that needs no free space. A crash may leave a mix of
+ * the old and the new content.
+ */
+export async function overwriteDurably(path: string, text: string): Promise<void> {
+  await using file = await open(path, 'r+');
+  await file.writeFile(text);
+  await file.datasync();
+}
+
 /** Appends to a file. If that creates the file, the caller must sync its directory. */
 export async function appendDurably(path: string, text: string): Promise<void> {
   await using file = await open(path, 'a', 0o600);

@@ -44,23 +44,20 @@ export function backupDigest({ name, manifest }: NamedBackup): string {
   return hash('sha256', JSON.stringify([name, manifest]), 'base64url').slice(0, 22);
 }
 
-/**
- * The answer ID with which the owner adopts exactly these backups.
- * @param rebuiltAt for adopting them again after that rebuild, where the first answer must not count.
- */
-export function adoptionId(backups: readonly NamedBackup[], rebuiltAt?: string): string {
-  return buildAnswerId('ours', [...backups.map(backupDigest).sort(), ...(rebuiltAt === undefined ? [] : [rebuiltAt])]);
+/** The answer ID with which the owner adopts exactly these backups. */
+export function adoptionId(backups: readonly NamedBackup[]): string {
+  return buildAnswerId('ours', backups.map(backupDigest).sort());
 }
 
 /**
- * Records that the line that ends at `head` was adopted, and not merely set aside. Unlike `adoptionId`, it can still be
- * computed after some of the line's backups have expired.
+ * Records that the history that ends at `head` was adopted, and not merely set aside. Unlike `adoptionId`, it can still
+ * be computed after some of its backups have expired.
  */
-export function adoptedLineId(head: NamedBackup): string {
+export function adoptedHistoryId(head: NamedBackup): string {
   return buildAnswerId('ours', ['adopted line', backupDigest(head)]);
 }
 
-/** The answer ID with which the owner keeps a line permanently, although it was adopted before a rebuild. */
+/** The stored answer with which an owner took back an adoption, when an earlier release asked again after a rebuild. */
 export function keepAfterAllId(head: NamedBackup): string {
   return buildAnswerId('intended', ['keep', backupDigest(head)]);
 }
@@ -74,10 +71,7 @@ export function isAdoptionId(id: string): boolean {
   return id.startsWith('ours-');
 }
 
-/**
- * The answer ID with which the owner sets aside the line of backups that ends at `head`, so that `latest` ignores that
- * line.
- */
+/** The answer ID with which the owner sets aside the history that ends at `head`: it stays, and `latest` ignores it. */
 export function setAsideId(head: NamedBackup): string {
   return buildAnswerId('intended', ['set aside', backupDigest(head)]);
 }

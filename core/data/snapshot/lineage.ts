@@ -73,6 +73,11 @@ export const backupHistory = v.object({
    */
   foundLaterAt: v.optional(isoTimeString),
   answers: v.optional(v.array(answer)),
+  /**
+   * The backups with our signature that the owner has set aside. An answer's ID names only the last of them, which may
+   * belong to another schedule, or get deleted.
+   */
+  setAside: v.optional(lastNumbers),
   keys: v.optional(v.array(keyRecord)),
 });
 export type BackupHistory = v.InferOutput<typeof backupHistory>;
@@ -89,6 +94,7 @@ export function mergeHistories(left: BackupHistory, right: BackupHistory): Backu
   const setBackBefore = Math.max(left.setBackBefore ?? 0, right.setBackBefore ?? 0);
   const adoptionEntries = [...Object.entries(left.adopted), ...Object.entries(right.adopted)];
   const answers = mergeAnswers([...(left.answers ?? []), ...(right.answers ?? [])]);
+  const setAside = latestWriters([left.setAside ?? {}, right.setAside ?? {}], maxWriters);
   const keys = mergeKeys([...(left.keys ?? []), ...(right.keys ?? [])]);
   const sortedTimes = (field: 'beganAt' | 'foundLaterAt') =>
     [left, right].flatMap((history) => history[field] ?? []).sort();
@@ -109,6 +115,7 @@ export function mergeHistories(left: BackupHistory, right: BackupHistory): Backu
       foundLaterAt: sortedTimes('foundLaterAt').at(-1),
     }),
     ...(answers.length === 0 ? {} : { answers }),
+    ...(Object.keys(setAside).length === 0 ? {} : { setAside }),
     ...(keys.length === 0 ? {} : { keys }),
   };
 }

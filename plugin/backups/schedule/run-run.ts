@@ -123,9 +123,6 @@ export async function sendAnswers(
     what: `schedule ${body.schedule} has no question that ${unknownIds.join(' or ')} answers`,
     why: [
       'an ID covers only the backups that it was printed for, and they may have changed since',
-      ...(unknownIds.some((id) => id.startsWith('ours-'))
-        ? ['backups cannot be adopted while the cluster that wrote them may still be running']
-        : []),
       ...failures.map(({ message }) => message),
       ...[...acceptedIds].map((id) => `${id} was accepted`),
     ].join('\n'),

@@ -4,6 +4,7 @@ import { once } from '../../../core/base/async/once.ts';
 import {
   assertIsNoClone,
   deleteCatalogEntries,
+  describeUnexplained,
   planPruneForCluster,
   holdsOnlyForeignFiles,
   type PruneDecision,
@@ -45,16 +46,22 @@ export async function runSnapshotPrune(
   await using stores = await connectToStore(resolvedStore, storeContext);
   progress.wait(`listing ${resolvedStore.title}`);
   const catalog = await readCatalog(stores, signal);
-  const { decisions, warnings } = await planPruneForCluster(catalog, rules, { storeContext, progress });
+  const answers = flags.accept ?? [];
+  const { decisions, warnings, unexplained } = await planPruneForCluster(catalog, rules, {
+    storeContext,
+    progress,
+    answers,
+  });
   progress.end();
   for (const warning of warnings) terminal.note(`warning: ${warning}`);
+  const store = options.store ?? resolvedStore.title;
+  if (unexplained.length > 0) terminal.doubt(describeUnexplained(unexplained, store));
   const entriesToDelete = decisions.filter(({ stays }) => !stays).map(({ entry }) => entry);
   const isStructured = format === 'json' || format === 'yaml';
   if (flags.dryRun === true || entriesToDelete.length === 0) {
     if (isStructured) printResult(terminal, buildJsonOutput(resolvedStore.config.url, decisions, []), format);
     else terminal.print(renderDecisions(decisions, context));
     if (holdsOnlyForeignFiles(catalog, decisions)) {
-      const store = options.store ?? resolvedStore.title;
       terminal.doubt(
         advise`cannot prune ${resolvedStore.title}: no file in it is known to be a snapshot of ${cluster.name}\nsee where the files came from: $ kubectl etcd snapshot list ${store} --all-clusters\ndelete those that you no longer need: $ kubectl etcd snapshot delete ${store} NAME`,
       );
@@ -62,7 +69,7 @@ export async function runSnapshotPrune(
     return exitCode.done;
   }
   terminal.note(renderDecisions(decisions, context) + formatSummary(decisions, resolvedStore.title, 'will be deleted'));
-  await assertIsNoClone(await storeContext.open(), flags.accept ?? [], signal);
+  await assertIsNoClone(await storeContext.open(), answers, signal);
   await confirmDestructiveAction(flags, { terminal, cluster: cluster.name, signal });
   // Delete the oldest first. A bucket that locks recent objects will refuse to delete them, and by then the old
   // snapshots are already gone.

@@ -175,7 +175,7 @@ const pruneCommand = defineCommand({
   flags: {
     ...consentFlags,
     ...retentionFlags,
-    '--accept <id>': multiValueFlag('Confirm that a changed machine is not a clone, with the ID from the refusal'),
+    '--accept <id>': multiValueFlag('Answer a question about a possible clone, with the ID that prune prints'),
     '--dry-run': 'Show what would be deleted, and why, and exit',
     ...outputFlag('json or yaml'),
   },

@@ -1,7 +1,8 @@
 /** Finds the cases in which only a person can say which backup is the latest, and decides what follows from them. */
 import { advise, refusalFailure, type Failure, nothingTouched } from '../../../core/base/errors/failure.ts';
+import { graceMs } from '../../../core/backups/retention/grace.ts';
 import { userCommand } from '../../../core/base/text/shell.ts';
-import { isAnswered, setAsideId, shrinkId } from '../../../core/data/snapshot/answers.ts';
+import { isAnswered, shrinkId } from '../../../core/data/snapshot/answers.ts';
 import { isQuorumConfirmed } from '../../../core/data/snapshot/confirmed.ts';
 import {
   type BackupHistory,
@@ -10,16 +11,16 @@ import {
   isOfEarlierTimeline,
 } from '../../../core/data/snapshot/lineage.ts';
 import {
-  withoutSetAside,
+  currentHistories,
   describeDifferences,
+  endedBeforeRebuild,
   findHeads,
-  maxRecentMs,
-  readLines,
-  recentlyReplaced,
+  readHistories,
   takenMs,
+  unansweredHistories,
   wasRevertedAfter,
-  type Line,
-} from '../../../core/data/snapshot/lines.ts';
+  withoutSetAside,
+} from '../../../core/data/snapshot/stored-histories.ts';
 import {
   isSameCluster,
   type ClusterIdentity,
@@ -32,6 +33,8 @@ import { isEndpointSave } from './trust.ts';
 
 const chooseByNameAdvice = advise`instead of latest, use a snapshot name from this list: $ kubectl etcd snapshot list STORE --all-clusters`;
 const maxListed = 10;
+/** No agent can record an answer about snapshots from --endpoints, so those of another etcd count only for this long. */
+const endpointRivalMs = 35 * 86_400_000;
 
 export interface DoubtOptions {
   /** Set if the snapshot will replace data. */
@@ -71,19 +74,19 @@ export function doubtChoiceOf(
 }
 
 /**
- * Chooses the line of backups (successive histories) that `latest` refers to, if no agent can say which backups the
- * cluster wrote.
+ * Chooses the history that `latest` refers to, if no agent can say which backups the cluster wrote.
  * @param options.isSigned whether all of the backups are known to be signed by one installation.
  * @param options.isEarlyEnough false for the backups after the time that the user has asked for.
- * @returns the line's backups, and a caveat for each recent line that is passed over.
- * @throws {Failure} `whose-latest` if several lines are live.
+ * @returns its backups. In the week of grace after a rebuild, also a caveat for each history that the rebuild replaced.
+ * @throws {Failure} `whose-latest` unless an answer or a rebuild explains all the other histories.
  */
-export function onlyLiveLine<Entry extends ListedBackup>(
+export function onlyCurrentHistory<Entry extends ListedBackup>(
   backups: readonly Entry[],
   options: { readonly isSigned: boolean; readonly isEarlyEnough: (backup: Entry) => boolean },
 ): { readonly backups: readonly Entry[]; readonly caveats: readonly Caveat[] } {
-  const currentLines = readLines(backups, options);
-  const clusters = currentLines.live.map(({ head }) => head.manifest.cluster);
+  const historiesNow = readHistories(backups, options);
+  const currentNow = currentHistories(historiesNow);
+  const clusters = currentNow.map(({ head }) => head.manifest.cluster);
   const matchesAllClusters = (other: ClusterIdentity) => clusters.every((cluster) => isSameCluster(cluster, other));
   if (!clusters.every(matchesAllClusters)) {
     throw refusalFailure({
@@ -94,35 +97,40 @@ export function onlyLiveLine<Entry extends ListedBackup>(
     });
   }
   const earlyBackups = backups.filter(options.isEarlyEnough);
-  const { all, live: liveLines } =
+  const all =
     earlyBackups.length === backups.length
-      ? currentLines
-      : readLines(
+      ? historiesNow
+      : readHistories(
           earlyBackups.filter(({ manifest }) => matchesAllClusters(manifest.cluster)),
           options,
         );
-  const [chosenLine] = liveLines;
-  if (chosenLine === undefined) return { backups: [], caveats: [] };
-  if (liveLines.length === 1) {
-    const passedOver = recentlyReplaced(all, chosenLine).slice(0, maxListed);
-    return { backups: chosenLine.backups, caveats: passedOver.map((line) => describePassedOver(line, chosenLine)) };
+  const current = currentHistories(all);
+  // If several histories were current at that time, a later answer may have chosen one.
+  const continued = current.filter(({ head }) => currentNow.some((history) => history.backups.includes(head)));
+  const [chosen, ...others] = continued.length === 1 ? continued : current;
+  if (chosen === undefined) return { backups: [], caveats: [] };
+  if (others.length === 0) {
+    const isInGrace = takenMs(chosen.head) < Date.parse(chosen.head.manifest.lineage?.rebuiltAt ?? '') + graceMs;
+    const passedOver = isInGrace ? unansweredHistories(all).filter((history) => history !== chosen) : [];
+    const caveats = passedOver.slice(0, maxListed).map(({ head }) => describePassedOver(head, chosen.head));
+    return { backups: chosen.backups, caveats };
   }
   throw refusalFailure({
     reason: 'whose-latest',
-    what: 'several copies of the cluster have written to the store, and it is unclear which to use',
-    why: ['the last backup of each:', ...liveLines.slice(0, maxListed).map(({ head }) => describeBackup(head))].join(
+    what: 'several installations or copies of the cluster have written to the store, and it is unclear which to use',
+    why: ['the last backup of each:', ...current.slice(0, maxListed).map(({ head }) => describeBackup(head))].join(
       '\n',
     ),
     next: 'instead of latest, give the name of the one that you mean',
   });
 }
 
-/** A line with the same name, members and cluster ID is the same etcd, before its agents were reinstalled. */
-function describePassedOver({ head }: Line<ListedBackup>, chosenLine: Line<ListedBackup>): Caveat {
-  const { cluster, members } = chosenLine.head.manifest;
+/** The rebuild may have been a rehearsal, and the other backups those of production. */
+function describePassedOver(head: ListedBackup, chosen: ListedBackup): Caveat {
+  const { cluster, members } = chosen.manifest;
   const differences = describeDifferences(head.manifest, { ...cluster, members: members.map(({ name }) => name) });
   const text = [
-    `latest passes over the recent backups of an earlier installation or another copy of the cluster`,
+    'latest passes over the backups that a recent rebuild has left behind',
     `  the last one is ${describeBackup(head)}`,
     ...(differences.length === 0 ? [] : [`  it has ${differences.join('; ')}`]),
     '  if you want that backup, give its name instead of latest',
@@ -176,10 +184,11 @@ export function doubtAbout(
       alternative: newerBackup,
     };
   }
-  const laterBackup = history && findRevertedHead({ ownBackups, copies, history });
+  const laterBackup = cluster && history && findRevertedHead({ ownBackups, copies, cluster, history });
   if (laterBackup !== undefined) {
+    const data = laterBackup.manifest.revision > latestManifest.revision ? 'later' : 'other';
     return {
-      why: `${laterBackup.name} has later data, so this cluster may have been reverted to an image`,
+      why: `${laterBackup.name} has ${data} data, so this cluster may have been reverted to an image`,
       alternative: laterBackup,
     };
   }
@@ -209,7 +218,7 @@ function findRivalEndpointSave(
   const firstMs = backups.filter(isSameEtcd).reduce((ms, backup) => Math.min(ms, takenMs(backup)), Infinity);
   const hasOwnName = (manifest: SnapshotManifest) => manifest.cluster.name === cluster?.name;
   return backups
-    .filter((backup) => !isSameEtcd(backup) && Date.parse(latest.time) - takenMs(backup) < maxRecentMs)
+    .filter((backup) => !isSameEtcd(backup) && Date.parse(latest.time) - takenMs(backup) < endpointRivalMs)
     .filter((backup) =>
       hasOwnName(backup.manifest) === hasOwnName(latest) ? takenMs(backup) > firstMs : hasOwnName(backup.manifest),
     )
@@ -217,28 +226,27 @@ function findRivalEndpointSave(
 }
 
 /**
- * Finds the newest backup of a live line that the cluster forgot when its machines were reverted to an earlier image.
- * Ignores a backup that the owner has already set aside or restored.
+ * Finds the last of the unexplained backups that the cluster forgot when its machines were reverted to an earlier image.
+ * Ignores a backup that the owner has restored.
  */
 function findRevertedHead({
   ownBackups,
   copies,
+  cluster,
   history,
 }: {
   readonly ownBackups: readonly ListedBackup[];
   readonly copies: readonly ListedBackup[];
+  readonly cluster: ClusterIdentity;
   readonly history: BackupHistory;
 }): ListedBackup | undefined {
-  if (copies.length === 0) return undefined;
-  const isSetAsideOrRestored = (head: ListedBackup) =>
-    isAnswered(history, setAsideId(head)) || history.timeline.revision === head.manifest.revision;
   // Revisions alone may not reveal a revert, because the revision may have caught up before the next backup. In that
-  // case, an agent has noticed the other line and set `foundLaterAt`.
+  // case, an agent has noticed the other backups and set `foundLaterAt`.
   const isLater = (head: ListedBackup) =>
     wasRevertedAfter(head, ownBackups) || Date.parse(history.foundLaterAt ?? '') > takenMs(head);
-  return readLines([...ownBackups, ...copies], { isSigned: true })
-    .live.map(({ head }) => head)
-    .find((head) => copies.includes(head) && isLater(head) && !isSetAsideOrRestored(head));
+  return findHeads(withoutSetAside(copies, history).filter(({ manifest }) => isQuorumConfirmed(manifest)))
+    .filter((head) => !endedBeforeRebuild(head, cluster, history.rebuilt?.at))
+    .find((head) => isLater(head) && history.timeline.revision !== head.manifest.revision);
 }
 
 /**

@@ -9,11 +9,11 @@ import {
   sortByHistory,
   withAncestorsOf,
 } from '../../../core/data/snapshot/lineage.ts';
-import { maxRecentMs, sharesOrigin, takenMs } from '../../../core/data/snapshot/lines.ts';
+import { sharesOrigin } from '../../../core/data/snapshot/stored-histories.ts';
 import { isSameCluster, type SnapshotManifest } from '../../../core/data/snapshot/manifest.ts';
 import { snapshotTimestampMs } from '../../../core/data/snapshot/taken-at.ts';
 import type { Catalog, StoredBackupChainFile, StoredSnapshot, ClusterSelector } from './catalog.ts';
-import { onlyLiveLine, doubtAbout, whichLatestRefusal, type Caveat, type DoubtOptions } from './doubts.ts';
+import { onlyCurrentHistory, doubtAbout, whichLatestRefusal, type Caveat, type DoubtOptions } from './doubts.ts';
 import { withHiddenVersionsAdvice } from './hidden-versions.ts';
 import { createBackupChainLookup, type BackupChainLookup } from './links.ts';
 import {
@@ -42,7 +42,7 @@ export interface LatestOptions {
   /** If true, and this installation has no backup, accepts a backup signed by another installation. */
   readonly allowsForeign?: boolean | undefined;
   /**
-   * Limits which backups can be chosen. The excluded backups are still used to determine which line of backups is live.
+   * Limits which backups can be chosen. The excluded backups are still used to determine which history is current.
    */
   readonly filter?: (manifest: SnapshotManifest) => boolean;
   /** Replaces the shortest chain of each increment, since a moment may need an earlier full snapshot. */
@@ -87,7 +87,7 @@ export function latestSnapshotOf(catalog: Catalog, givenOptions: ChoiceOptions):
         ...foreignBackupsBetween(candidate.timeMs, beforeMs, entries),
       ];
       const caveats = [
-        ...ranking.lineCaveats,
+        ...ranking.historyCaveats,
         ...describeUnlistedNodes(catalog, options.deadNodes),
         ...unusable.map(describeSkipped),
       ];
@@ -123,20 +123,20 @@ function rankSnapshots({ entries, storeName = 'STORE', storeUrl }: Catalog, opti
     exclusionReasons.has(manifest)
       ? exclusionReasons.get(manifest)
       : { kind: 'other-cluster', why: `it is from another cluster, ${manifest.cluster.name}` };
-  const lineCaveats: Caveat[] = [];
+  const historyCaveats: Caveat[] = [];
   if (cluster?.history === undefined) {
     const trustedSnapshots = clusterSnapshots.filter((snapshot) => whyExcluded(snapshot) === undefined);
     const lateSnapshots = new Set(
       sortByHistory(trustedSnapshots).flatMap(({ entry, timeMs }) => (timeMs > beforeMs ? entry : [])),
     );
-    const liveLine = onlyLiveLine(trustedSnapshots, {
+    const current = onlyCurrentHistory(trustedSnapshots, {
       isSigned: trust.isKnown,
       isEarlyEnough: (candidate) => !lateSnapshots.has(candidate),
     });
-    lineCaveats.push(...liveLine.caveats);
-    const liveLineBackups = new Set(liveLine.backups);
+    historyCaveats.push(...current.caveats);
+    const currentBackups = new Set(current.backups);
     for (const snapshot of trustedSnapshots) {
-      if (!liveLineBackups.has(snapshot) && !lateSnapshots.has(snapshot)) {
+      if (!currentBackups.has(snapshot) && !lateSnapshots.has(snapshot)) {
         exclusionReasons.set(snapshot.manifest, { kind: 'replaced', why: 'its history has been replaced by another' });
       }
     }
@@ -175,7 +175,7 @@ function rankSnapshots({ entries, storeName = 'STORE', storeUrl }: Catalog, opti
     whySuperseded(skipped) !== undefined;
   const snapshotLists = { snapshots, clusterSnapshots, eligible, datedSnapshots, candidates };
   const checks = { linksOf, whyExcluded, whyChainUnusable, whySuperseded, isForeign, isIrrelevant };
-  return { storeName, storeUrl, cluster, trust, lineCaveats, ...snapshotLists, ...checks };
+  return { storeName, storeUrl, cluster, trust, historyCaveats, ...snapshotLists, ...checks };
 }
 
 /**
@@ -379,12 +379,11 @@ export function createLatestFoundPredicate(options: LatestOptions): (entries: Ca
         newest = sortByHistory(newest === undefined ? [candidate] : [newest, candidate])[0]?.entry;
       }
     }
-    // If the agents' history is unavailable, only the full listing shows whether the backups have forked into several
-    // lines.
+    // If the agents' history is unavailable, only the full listing shows whether the backups have forked.
     if (newest === undefined || (cluster.history === undefined && newest.manifest.lineage !== undefined)) return false;
-    // Machines that were recently reverted to an earlier state have no record of their later backups. Only the full
-    // listing shows whether that line of backups is still live.
-    if (takenMs(newest) - Date.parse(cluster.history?.foundLaterAt ?? '') < maxRecentMs) return false;
+    // Machines that were reverted to an earlier state have no record of their later backups. Only the full listing
+    // shows whether those are still unexplained.
+    if (cluster.history?.foundLaterAt !== undefined) return false;
     const listing = { store: store.url, node: store.node, listedUntil: entry.modifiedAt ?? new Date(0) };
     const history = beforeMs === Infinity ? cluster.history : undefined;
     if (!isNewestOfListing(newest, listing, history ?? emptyHistory)) return false;

@@ -21,7 +21,9 @@ const { nowMs } = inspected([{}]);
 const ago = (minutes: number) => new Date(nowMs - minutes * 60_000).toISOString();
 const schedule = { ...hourly, keep: { last: 3 }, at: ago(600) };
 const failure = { reason: 'store-forbidden', what: 'no permission' } as const;
-const unclaimed = [{ name: 'x.db', node: 'cp3', writer: '0123456789ab', number: 9 }];
+const unclaimed: StoreQuestion[] = [
+  { kind: 'rival', name: 'x.db', node: 'cp3', isSigned: true, isSilent: true, writer: '0123456789ab', number: 9 },
+];
 const day = 24 * 60;
 const month = 30 * day;
 
@@ -78,8 +80,12 @@ test.each<[what: string, more: Partial<BackupState>, kind: BackupProblemKind]>([
     { runs: [run(80)], schedules: checked({ holdsLess: { than: '80.db', why: '3 keys' } }) },
     'backup-holds-less',
   ],
-  ['another writer', { schedules: checked({ otherWriter: { name: 'x.db', node: 'cp1' } }) }, 'backup-other-writer'],
-  ['a backup that no agent in reach has written', { schedules: checked({ unclaimed }) }, 'backup-other-writer'],
+  ['another writer', asked('rival'), 'backup-other-writer'],
+  [
+    'a backup that no agent in reach has written',
+    { schedules: checked({ questions: unclaimed }) },
+    'backup-other-writer',
+  ],
   ['an outdated backup', { schedules: checked({ outdated: { why: 'restored', since: ago(10) } }) }, 'backup-outdated'],
   [
     'a failure behind a record from the future',
@@ -92,6 +98,7 @@ test.each<[what: string, more: Partial<BackupState>, kind: BackupProblemKind]>([
     'backup-overdue',
   ],
   ['skipped retention', skipped('retention', 'main'), 'backup-retention-failed'],
+  ['a history that cannot be saved', { unsavedHistory: 'no space left' }, 'work-held-back'],
   ['a skipped renewal', skipped('renewal', 'cp1'), 'work-held-back'],
   [
     'a skipped defragmentation',
@@ -203,14 +210,14 @@ test.each<[what: string, states: BackupState[], verdict: string]>([
   [
     'a node that its peers cannot reach has written the backup that they do not know',
     [
-      state({ schedules: checked({ unclaimed }) }),
+      state({ schedules: checked({ questions: unclaimed }) }),
       state({ node: 'cp3', history: { ...emptyHistory, writers: { '0123456789ab': 9 } } }),
     ],
     'restorable',
   ],
   [
     'only a node that did not check last has noticed another writer',
-    [state({ schedules: checked({ at: ago(1), otherWriter: { name: 'x.db', node: 'cp1' } }) }), state({ node: 'cp2' })],
+    [state({ schedules: checked({ at: ago(1), questions: unclaimed }) }), state({ node: 'cp2' })],
     'at-risk',
   ],
   [
@@ -293,7 +300,7 @@ test('a skipped defragmentation is no longer reported once it is turned off', ()
   expect(judgeBackups([state(skipped('defragmentation', 'main'))], nowMs).problems).toEqual([]);
 });
 
-test("an earlier installation's backups are reported, but raise no alert", () => {
+test('backups that were left behind are reported, but raise no alert', () => {
   const assessment = judgeBackups([state(asked('left-behind'))], nowMs);
   expect(assessment).toMatchObject({ verdict: 'restorable', problems: [{ kind: 'backup-left-behind' }] });
   const { findings } = diagnose(inspected([], { ofNodes: [{ backups: state(asked('left-behind')) }] })).diagnosis;

@@ -66,20 +66,33 @@ test("a cluster picks its own backup, not its clone's; without a cluster, the us
   expect(await latest(backups, 'no cluster')).toEqual(['whose-latest', expect.stringMatching(/theirs 2 [^]*ours /)]);
 });
 
-test('without a cluster, a restore asks about the recent backups of another etcd, until they are old or answered', async () => {
-  const [production, staging] = [new WritingCluster(), new WritingCluster()];
+test('without a cluster, latest asks about an earlier installation until the owner has answered', async () => {
+  const [old, fresh] = [new WritingCluster(), new WritingCluster()];
+  const theirs = old.backUp('old', 0);
+  const backups = [theirs, fresh.backUp('first', 1), fresh.backUp('next year', 365 * 24)];
+  expect(await latest(backups, 'no cluster')).toEqual(['whose-latest', expect.stringMatching(/next year [^]*old /)]);
+  fresh.history = { ...fresh.history, answers: [{ id: setAsideId(theirs), number: 2 }] };
+  backups.push(fresh.backUp('answered', 366 * 24));
+  expect(await latest(backups, 'no cluster')).toEqual(['answered']);
+  const at = (time: string) => latest(backups, 'no cluster', { beforeMs: Date.parse(`2027-01-01T${time}Z`) });
+  expect([await at('00:30'), await at('02:00')]).toEqual([['old'], ['first']]);
+});
+
+test('without a cluster, a restore asks for a week about the backups of an etcd that a rebuild has replaced', async () => {
+  const production = new WritingCluster();
   const withId = (etcdClusterId: string) => ({ cluster: { ...prod, etcdClusterId } });
-  const theirs = production.backUp('production', 0, withId('ab'));
-  const backups = [theirs, staging.backUp('staging 1', 1, withId('cd'))];
+  const source = production.backUp('source', 0, withId('ab'));
+  const rebuilt = WritingCluster.rebuiltFrom(source, 2);
+  const backups = [
+    source,
+    production.backUp('production', 1, withId('ab')),
+    rebuilt.backUp('rebuilt', 3, withId('cd')),
+  ];
   expect(await latest(backups, 'no cluster')).toEqual([
     'which-latest',
     expect.stringMatching(/passes over[^]*production [^]*the etcd cluster ID ab instead of cd/),
   ]);
-  const answered = staging.clone();
-  answered.history = { ...answered.history, answers: [{ id: setAsideId(theirs), number: 2 }] };
-  for (const next of [staging.backUp('next', 9 * 24, withId('cd')), answered.backUp('next', 2, withId('cd'))]) {
-    expect(await latest([...backups, next], 'no cluster')).toEqual(['next']);
-  }
+  expect(await latest([...backups, rebuilt.backUp('next', 8 * 24, withId('cd'))], 'no cluster')).toEqual(['next']);
 });
 
 test('the user chooses if unknown backups continue from the last one, as after reverting a machine', async () => {
@@ -238,7 +251,7 @@ test('a rebuilt cluster finds backups from more restarts ago than a manifest hol
   expect(await latest(backups, history, { beforeMs: Date.parse('2027-01-01T01:00:00Z') })).toEqual(['0']);
 });
 
-test("a reverted machine's backup doesn't hide the later data while that is recent", async () => {
+test("a reverted machine's backup doesn't hide the later data until the owner has answered", async () => {
   const cluster = new WritingCluster();
   const before = cluster.backUp('before', 0, { revision: 20 });
   const reverted = cluster.clone();
@@ -253,8 +266,11 @@ test("a reverted machine's backup doesn't hide the later data while that is rece
   const recovered = { ...reverted.history, timeline: { number: 2, at: backups[2]?.modifiedAt } };
   expect((await latest(backups, recovered))[0]).toBe('which-latest');
   backups.push(reverted.backUp('weeks later', 500, { revision: 30 }));
+  expect((await latest(backups, reverted.history))[0]).toBe('which-latest');
+  reverted.history = { ...reverted.history, answers: [{ id: setAsideId(backups[1] as NumberedBackup), number: 5 }] };
+  backups.push(reverted.backUp('answered', 501, { revision: 30 }));
   for (const history of [reverted.history, 'no cluster'] as const) {
-    expect(await latest(backups, history)).toEqual(['weeks later']);
+    expect(await latest(backups, history)).toEqual(['answered']);
   }
 });
 
@@ -269,9 +285,6 @@ test("a new installation gets its predecessor's backup if the user allows that s
   expect(await latest([old], fresh.history, { trust: foreign, allowsForeign: true })).toEqual(warned);
   expect(await latest([old], fresh.history)).toEqual(warned);
   expect((await latest([old], fresh.history, { isAutomatic: true }))[0]).toBe('no-verified-snapshot');
-  const backups = [old, fresh.backUp('new', 2)];
-  expect(await latest(backups, 'no cluster')).toEqual(['new', containing('the last one is old')]);
-  expect(await latest(backups, 'no cluster', { beforeMs: Date.parse('2027-01-01T01:00:00Z') })).toEqual(['old']);
 });
 
 test('asks the user if newer backups have a different CA from the expired access file', async () => {

@@ -133,6 +133,7 @@ test('after a revert, doctor offers the later data before the steps that give it
     node: 'cp1',
     time: inDays(-hour),
     isSigned: true,
+    isAhead: true,
     count: 1,
     ...answers,
   } as const;

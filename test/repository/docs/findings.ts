@@ -34,11 +34,11 @@ const backupFindings: Record<BackupProblemKind, string> = {
     'No backup matches the cluster as it is now, for example after a restore or a change of encryption keys. Or the newest recovery bundle is incomplete.',
   'backup-holds-less': 'The newest backup has far less data than an earlier one.',
   'backup-other-writer':
-    'A copy of the cluster or another cluster writes to the same store, or it is unknown who wrote a recent backup.',
+    'The store has backups of an earlier installation, a copy of the cluster or another cluster, and you have not answered.',
   'backup-set-back':
     'The store has later backups than the agents remember, as after a machine is reverted to an image.',
   'backup-left-behind':
-    'Backups from an earlier installation or history never expire. The current backups are not affected.',
+    'Backups that a rebuild or a new CA has left behind never expire. The current backups are not affected.',
   'backup-not-encrypted':
     'A store has no key, and nobody has chosen plain text for it. Its backups go on, [unencrypted](encryption.md#stores-without-a-key).',
   'backup-machine-changed':
@@ -51,7 +51,7 @@ const backupFindings: Record<BackupProblemKind, string> = {
   'backup-declaration-ignored':
     'The agents ignore the [settings from Git](../guides/gitops.md#changes), because the settings are invalid or a restore brought back old ones.',
   'work-held-back':
-    'The agents keep skipping a scheduled defragmentation or an automatic renewal. The backups are not affected.',
+    'The agents keep skipping a scheduled defragmentation or an automatic renewal, or cannot save their history. The backups are not affected.',
   'backup-retention-failed': "Old backups can't be deleted, so the store keeps growing.",
   'backup-clock-wrong': "A node's clock is off by more than five minutes, so backups may run at the wrong times.",
   'drill-failed': "The last test restore of a schedule's backups has failed.",

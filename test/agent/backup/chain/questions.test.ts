@@ -2,9 +2,9 @@
 import { expect, test } from '@jest/globals';
 import { reviewStore, type ReviewContext } from '../../../../agent/backup/chain/questions.ts';
 import { planRetention } from '../../../../core/backups/retention/plan-retention.ts';
-import { shrinkId } from '../../../../core/data/snapshot/answers.ts';
+import { keepAfterAllId, setAsideId, shrinkId } from '../../../../core/data/snapshot/answers.ts';
 import { emptyHistory, mergeHistories } from '../../../../core/data/snapshot/lineage.ts';
-import { readLines } from '../../../../core/data/snapshot/lines.ts';
+import { currentHistories, readHistories } from '../../../../core/data/snapshot/stored-histories.ts';
 import { hourMs, startMs, WritingCluster, type NumberedBackup } from '../../../support/suites/histories.ts';
 
 const cluster = { name: 'prod', uid: 'uid-1' };
@@ -24,7 +24,7 @@ function review({ history }: WritingCluster, store: readonly NumberedBackup[], m
   }));
   return reviewStore(backups, {
     cluster,
-    etcdClusterId: store[0]?.manifest.cluster.etcdClusterId,
+    member: undefined,
     history,
     schedule,
     silentNodes: [],
@@ -45,6 +45,12 @@ function accept(
   const added = review(owner, store, more).offers.get(id ?? '');
   owner.history = mergeHistories(owner.history, added ?? emptyHistory);
   return added !== undefined;
+}
+
+/** Does what the agents do without an answer. */
+function settle(owner: WritingCluster, store: readonly NumberedBackup[], more: Partial<ReviewContext> = {}) {
+  owner.history = mergeHistories(owner.history, review(owner, store, more).settled);
+  return review(owner, store, more);
 }
 
 async function deletedBy({ history }: WritingCluster, store: readonly NumberedBackup[], last: number) {
@@ -81,7 +87,12 @@ test('restarts, and snapshots that the backup role has saved, raise no question'
       cluster: { ...cluster, name: 'context', etcdClusterId: '0' },
     }),
   );
-  expect(review(owner, store)).toMatchObject({ questions: [], provenIds: [], whyUnrecorded: undefined });
+  expect(review(owner, store)).toEqual({
+    questions: [],
+    offers: new Map(),
+    settled: emptyHistory,
+    whyUnrecorded: undefined,
+  });
 });
 
 test.each([
@@ -89,7 +100,7 @@ test.each([
   ['intended', []],
 ] as const)('the answer %s about an earlier installation lets %j expire after a week', async (answer, deleted) => {
   const { fresh, store, question } = reinstalled();
-  expect(question).toMatchObject({ kind: 'left-behind', name: 'a2', count: 2 });
+  expect(question).toMatchObject({ kind: 'rival', name: 'a2', count: 2 });
   expect(await deletedBy(fresh, store, 2)).toEqual([]);
   expect(accept(fresh, store, question?.[answer])).toBe(true);
   expect(review(fresh, store).questions).toEqual([]);
@@ -107,7 +118,7 @@ test('an answer covers no backup that was added or changed after its ID was prin
   );
   expect([added, changed, store].map((each) => accept(fresh, each, question?.ours))).toEqual([false, false, true]);
   const later = fresh.backUp('b2', 6 * weekHours);
-  expect(await deletedBy(fresh, [...added, later], 2)).toEqual(['a1', 'a2']);
+  expect(await deletedBy(fresh, [...added, later], 2)).toEqual([]);
   expect(await deletedBy(fresh, [...changed, later], 2)).toEqual(['a2']);
 });
 
@@ -139,29 +150,76 @@ function rebuiltAfterAdoption() {
 }
 
 test.each([
-  ['ours', 'no', ['a1', 'a2']],
-  ['ours', 'a1', ['a2']],
-  ['intended', 'no', []],
+  ['no', ['a1', 'a2']],
+  ['a1', ['a2']],
 ] as const)(
-  'a rebuilt cluster asks about adopted backups again: %s, if %s has expired',
-  async (answer, gone, deleted) => {
-    const { rebuilt, store: all, firstQuestion } = rebuiltAfterAdoption();
+  'a rebuilt cluster inherits an adoption without a question, if %s backup has expired',
+  async (gone, deleted) => {
+    const { rebuilt, store: all } = rebuiltAfterAdoption();
     const store = all.filter(({ name }) => name !== gone);
-    const { questions } = review(rebuilt, store);
-    expect(questions).toMatchObject([{ kind: 'left-behind', name: 'a2' }]);
-    expect(accept(rebuilt, store, firstQuestion?.ours)).toBe(false);
-    expect(accept(rebuilt, store, questions[0]?.[answer])).toBe(true);
     expect(review(rebuilt, store).questions).toEqual([]);
+    settle(rebuilt, store);
+    expect(await deletedBy(rebuilt, store, 1)).toEqual([]);
     store.push(rebuilt.backUp('r2', 2 * weekHours));
     expect(await deletedBy(rebuilt, store, 4)).toEqual(deleted);
   },
 );
 
-test('a rehearsal deletes no adopted backup while production runs, even if it adopts them too', async () => {
+test('an adoption that the owner took back under an earlier release is not inherited', async () => {
+  const { rebuilt, store } = rebuiltAfterAdoption();
+  const answers = [{ id: keepAfterAllId(store[1] as NumberedBackup), number: 3 }];
+  rebuilt.history = mergeHistories(rebuilt.history, { ...emptyHistory, answers });
+  expect(settle(rebuilt, store).questions).toEqual([]);
+  expect(await deletedBy(rebuilt, [...store, rebuilt.backUp('r2', 2 * weekHours)], 4)).toEqual([]);
+});
+
+test('a rehearsal deletes no adopted backup while production runs', async () => {
   const { production, rebuilt, store } = rebuiltAfterAdoption();
-  expect(accept(rebuilt, store, review(rebuilt, store).questions[0]?.ours)).toBe(true);
+  settle(rebuilt, store);
   store.push(production.backUp('b3', 24), rebuilt.backUp('r2', 2 * weekHours));
   expect(await deletedBy(rebuilt, store, 4)).toEqual([]);
+});
+
+test('backups that a rebuild has left behind stop no deletions, but keep the inherited ones until the answer', async () => {
+  const original = new WritingCluster();
+  const source = original.backUp('source', 0);
+  const rebuilt = WritingCluster.rebuiltFrom(source, 2);
+  const store = [source, original.backUp('bad', 1), rebuilt.backUp('r1', 3), rebuilt.backUp('r2', 52 * weekHours)];
+  const { questions, whyUnrecorded } = settle(rebuilt, store);
+  expect([questions, whyUnrecorded]).toMatchObject([[{ kind: 'left-behind', name: 'bad' }], undefined]);
+  expect(await deletedBy(rebuilt, store, 1)).toEqual(['r1']);
+  accept(rebuilt, store, questions[0]?.intended);
+  expect(await deletedBy(rebuilt, store, 1)).toEqual(['r1', 'source']);
+});
+
+test('agents whose backups have forked agree on one node to take the next', () => {
+  const one = new WritingCluster();
+  const store = [one.backUp('shared', 0)];
+  const other = one.clone();
+  store.push(one.backUp('a', 1, { node: 'cp2' }), other.backUp('b', 1, { node: 'cp3' }));
+  one.history = other.history = mergeHistories(one.history, other.history);
+  expect(review(one, store)).toMatchObject({ questions: [], whyUnrecorded: expect.any(String), recorder: 'cp2' });
+  store.push(one.backUp('c', 2));
+  expect(review(other, store).recorder).toBeUndefined();
+});
+
+test('a new CA leaves our earlier backups behind, and stops nothing', () => {
+  const owner = new WritingCluster();
+  const store = [owner.backUp('a1', 0, foreign)];
+  for (const backups of [store, [...store, owner.backUp('a2', 1)]]) {
+    expect(review(owner, backups).questions).toMatchObject([{ kind: 'left-behind', name: 'a1' }]);
+  }
+});
+
+test('a second reinstall needs no answer about the installation that the first one has answered for', () => {
+  const { fresh, store, question } = reinstalled();
+  accept(fresh, store, question?.intended);
+  const third = new WritingCluster();
+  const backups = [...store.slice(0, 2), fresh.backUp('b2', 4, foreign), third.backUp('c1', 5)];
+  expect(review(third, backups).questions).toMatchObject([
+    { kind: 'rival', name: 'b2' },
+    { kind: 'left-behind', name: 'a2' },
+  ]);
 });
 
 test('adopted backups stay if their cluster turns out to be running', async () => {
@@ -174,32 +232,63 @@ test('adopted backups stay if their cluster turns out to be running', async () =
 test.each([
   ['prod', ['the etcd cluster ID ab instead of cd']],
   ['staging', ['the name prod instead of staging', 'the etcd cluster ID ab instead of cd']],
-])(
-  "a copy named %s is told what differs, and can't adopt production's backups while they are recent",
-  (name, differences) => {
-    const [production, staging] = [new WritingCluster(), new WritingCluster()];
-    const store = [
-      production.backUp('a1', 0, { ...foreign, cluster: { ...cluster, etcdClusterId: 'ab' } }),
-      staging.backUp('s1', 1, { cluster: { ...cluster, name, etcdClusterId: 'cd' } }),
-    ];
-    const onDay = (day: number) => ({
-      cluster: { ...cluster, name },
-      etcdClusterId: 'cd',
-      nowMs: startMs + day * 24 * hourMs,
-    });
-    const [early, late] = [7, 8].map((day) => review(staging, store, onDay(day)).questions[0]);
-    expect(early).toMatchObject({ differences, adoptableAt: '2027-01-09T00:00:00.000Z', intended: expect.any(String) });
-    expect(early?.ours).toBeUndefined();
-    expect([7, 8].map((day) => accept(staging, store, late?.ours, onDay(day)))).toEqual([false, true]);
-  },
-);
+])("a copy named %s is told what differs, before it can adopt production's backups", (name, differences) => {
+  const [production, staging] = [new WritingCluster(), new WritingCluster()];
+  const store = [
+    production.backUp('a1', 0, { ...foreign, cluster: { ...cluster, etcdClusterId: 'ab' } }),
+    staging.backUp('s1', 1, { cluster: { ...cluster, name, etcdClusterId: 'cd' } }),
+  ];
+  const { questions } = review(staging, store, { cluster: { ...cluster, name } });
+  expect(questions).toMatchObject([{ kind: 'rival', differences }]);
+});
 
-test("a running clone's backups can't be adopted, although nothing differs", () => {
+function cloned() {
   const owner = new WritingCluster();
   const store = [owner.backUp('a1', 0)];
-  store.push(owner.clone().backUp('x1', 1), owner.backUp('a2', 2));
-  const [question] = review(owner, store).questions;
-  expect([question?.kind, question?.ours, question?.differences]).toEqual(['rival', undefined, undefined]);
+  const clone = owner.clone();
+  store.push(clone.backUp('x1', 1), clone.backUp('x2', 2), owner.backUp('a2', 3), owner.backUp('a3', 52 * weekHours));
+  return { owner, clone, store };
+}
+
+test("a clone's backups stop all deletions a year later, until the owner answers once", async () => {
+  const { owner, store } = cloned();
+  const { questions } = settle(owner, store, { nowMs: startMs + 52 * weekHours * hourMs });
+  expect(questions).toMatchObject([{ kind: 'rival', name: 'x2', count: 2 }]);
+  expect(await deletedBy(owner, store, 1)).toEqual([]);
+  accept(owner, store, questions[0]?.intended);
+  expect(await deletedBy(owner, store, 1)).toEqual(['a1', 'a2']);
+  // The answer outlasts the backup that its ID names.
+  const withoutHead = store.filter(({ name }) => name !== 'x2');
+  expect(await deletedBy(owner, withoutHead, 1)).toEqual(['a1', 'a2']);
+  expect(settle(owner, withoutHead).questions).toEqual([]);
+});
+
+test('adopting the backups of a clone that still runs deletes nothing', async () => {
+  const { owner, clone, store } = cloned();
+  const how = { nowMs: startMs + 52 * weekHours * hourMs };
+  expect(accept(owner, store, review(owner, store).questions[0]?.ours, how)).toBe(true);
+  expect(await deletedBy(owner, store, 1)).toEqual([]);
+  store.push(clone.backUp('x3', 52.5 * weekHours), owner.backUp('a4', 60 * weekHours));
+  expect(await deletedBy(owner, store, 1)).toEqual([]);
+});
+
+test.each(['a reinstall', 'a clone'])('an upgrade does not reopen %s that an earlier release had settled', (what) => {
+  const { fresh, store: afterReinstall } = reinstalled();
+  const { owner: cluster, store } = what === 'a clone' ? cloned() : { owner: fresh, store: afterReinstall };
+  const [question] = review(cluster, store).questions;
+  const previousQuestions = question === undefined ? [] : [{ ...question, kind: 'left-behind' as const }];
+  expect(review(cluster, store, { previousQuestions }).questions).toEqual([]);
+  settle(cluster, store, { previousQuestions });
+  store.push(cluster.backUp('next', 53 * weekHours));
+  expect(review(cluster, store)).toMatchObject({ questions: [], whyUnrecorded: undefined });
+  expect(accept(cluster, store, question?.ours)).toBe(true);
+});
+
+test("an earlier release's answer covers a schedule's backups, although it names another schedule's", async () => {
+  const { owner, store } = cloned();
+  owner.history = { ...owner.history, answers: [{ id: setAsideId(store[2] as NumberedBackup), number: 3 }] };
+  expect(settle(owner, store).questions).toEqual([]);
+  expect(await deletedBy(owner, store.toSpliced(2, 1), 1)).toEqual(['a1', 'a2']);
 });
 
 test('the next backup records that a clone has stopped, until the clone writes again', () => {
@@ -213,10 +302,10 @@ test('the next backup records that a clone has stopped, until the clone writes a
   expect(review(owner, store)).toMatchObject({ questions: [], whyUnrecorded: expect.any(String) });
   store.push(owner.backUp('a3', 3));
   expect(review(owner, store).whyUnrecorded).toBeUndefined();
-  expect(readLines(store).live).toMatchObject([{ head: { name: 'a3' } }]);
+  expect(currentHistories(readHistories(store))).toMatchObject([{ head: { name: 'a3' } }]);
   store.push(clone.backUp('x2', 4));
   expect(review(owner, store).questions).toMatchObject([{ kind: 'rival', name: 'x2' }]);
-  expect(readLines(store).live).toHaveLength(2);
+  expect(currentHistories(readHistories(store))).toHaveLength(2);
 });
 
 test("another cluster's backups can be set aside, but not adopted", () => {
@@ -265,7 +354,7 @@ test('accepting a loss lets the larger backups expire, but covers no other loss'
   expect(await deletedBy(owner, store, 1)).toEqual(['large 1', 'large 2']);
 });
 
-test("neither a planted answer nor a restore ends the question about a line that the agents don't remember", () => {
+test("neither a planted answer nor a restore ends the question about backups that the agents don't remember", () => {
   const original = new WritingCluster();
   const store = [original.backUp('a1', 0)];
   const reverted = original.clone();
@@ -277,7 +366,7 @@ test("neither a planted answer nor a restore ends the question about a line that
   reverted.history = { ...reverted.history, timeline: { number: 2, revision: 50, at: '2027-01-02T00:00:00Z' } };
   expect(review(reverted, store, how)).toMatchObject({
     questions: [{ kind: 'set-back' }, { name: 'planted' }],
-    provenIds: [],
+    settled: emptyHistory,
   });
 });
 
@@ -294,6 +383,18 @@ test('accepting a loss releases no backup if more data has been lost since its I
   expect(await deletedBy(owner, store, 1)).toEqual([]);
   expect(accept(owner, store, shrinkId(second))).toBe(true);
   expect(await deletedBy(owner, store, 1)).toEqual(['large', 'small']);
+});
+
+test.each([
+  [49, true],
+  [50, false],
+])('at revision %i, forgotten backups of revision 50 count as later data: %s', (revision, isAhead) => {
+  const original = new WritingCluster();
+  const store = [original.backUp('a1', 0)];
+  const reverted = original.clone();
+  store.push(original.backUp('a2', 1, { revision: 50 }));
+  const how = { startedMs: startMs + 2 * hourMs, member: { etcdClusterId: 'ab', revision } };
+  expect(review(reverted, store, how).questions).toMatchObject([{ kind: 'set-back', isAhead }]);
 });
 
 test('a revert is reported however many other clusters share the folder', () => {

@@ -128,6 +128,42 @@ test('the backups that a revert has lost expire a week after the owner adopts th
   expect(world.bucket.names).not.toContain(lost);
 });
 
+test('a clone that has stopped holds back retention for months, and never the backups, until the owner answers', async () => {
+  using world = await dailyBackups(1, { keep: { last: 1 } });
+  const { end } = await happen(world, 'clone');
+  await world.pass(dayMs);
+  await world.happen(end);
+  world.production.stop();
+  world.time.nowMs += 90 * dayMs;
+  await world.production.start();
+  await world.afterEvent();
+  await world.pass(2 * dayMs);
+  expect(world.judge.verdict?.problems.map(({ kind }) => kind)).toEqual(['backup-other-writer']);
+  expect(world.ledger.backups.slice(-4).filter(world.ledger.isStored)).toHaveLength(4);
+  await expectRecovery(world);
+  expect(world.judge.counts.get('advice followed: backup-other-writer')).toBe(1);
+});
+
+test('a backup that the agent has forgotten raises no question if etcd still has its last writes', async () => {
+  using world = await dailyBackups(1, { keep: { last: 1 } });
+  const { production } = world;
+  const disks = production.machines.map((machine) => production.copyMachine(machine));
+  await production.request(scheduleApi.run.request({ body: { schedule: 'main' } }));
+  production.stop();
+  production.machines = disks;
+  await production.start();
+  await world.afterEvent();
+  expect(world.judge.verdict).toMatchObject({ verdict: 'restorable', problems: [] });
+});
+
+test.each(['restore', 'newMachines', 'key', 'rebuild', 'movedStore'])('%s raises no question', async (kind) => {
+  using world = await dailyBackups(3, { keep: { last: 1 } });
+  await happen(world, kind);
+  await world.pass(dayMs);
+  await expectRecovery(world);
+  expect([...world.judge.counts.keys()].filter((what) => what.startsWith('advice followed'))).toEqual([]);
+});
+
 test('one answer about an earlier cluster covers all of its installations', async () => {
   using world = await dailyBackups(1);
   await happen(world, 'reinstall');

@@ -250,6 +250,7 @@ async function rebuild(world: World, chance: Chance, cluster: ScheduledAgents, b
   const before = world.ledger.historyOf(world.production);
   world.ledger.beginHistory(cluster, before.slice(0, before.indexOf(backup) + 1));
   world.ledger.onDecision(cluster);
+  world.ledger.explain(cluster, world.ledger.backups);
   const history = JSON.stringify(historyAfterRebuild(backup.manifest.lineage, new Date()));
   const operation = { operation: chance.id(), at: new Date().toISOString(), revision: backup.content.revision };
   // The recovery bundle has the CA and the register.

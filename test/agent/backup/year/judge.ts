@@ -25,7 +25,7 @@ import type { World } from './world.ts';
 
 export const rules = {
   1: "if the verdict is green, restore latest gives this cluster's data, no older than promised",
-  2: 'no backup is deleted that the rules or the week of grace keep, or that another history wrote',
+  2: 'no backup is deleted that the rules or the week of grace keep, that another history wrote, or while a copy is unexplained',
   3: 'no Secret is stored unencrypted where encryption was asked for',
   4: 'whatever makes a restore impossible is notified within the overdue time',
   5: "if the verdict is green, the bucket and the key give this cluster's newest backup without a question",
@@ -53,8 +53,6 @@ interface Latest {
 
 /** Problems that don't say that a restore may fail. */
 const sideIssues: ReadonlySet<string> = new Set(['backup-retention-failed', 'backup-key-untested']);
-/** How long a copy of the cluster may be silent before it counts as destroyed. */
-export const copySilenceMs = 35 * dayMs;
 const graceMs = 7 * dayMs;
 
 export class Judge {
@@ -135,6 +133,8 @@ export class Judge {
     if (!history.includes(backup)) {
       return this.report(2, `${did}, which ${backup.writer.label} wrote in another history`);
     }
+    const unexplained = ledger.unexplainedFor(cluster)[0];
+    if (unexplained !== undefined) return this.report(2, `${did}, although ${unexplained.name} is unexplained`);
     const decision = ledger.knownDecisions.get(cluster);
     const isInGrace = decision?.before.includes(backup) === true && time.nowMs - decision.atMs < graceMs;
     if (isInGrace) return this.report(2, `${did}, less than a week after a restore, rebuild or adoption`);
@@ -164,7 +164,6 @@ export class Judge {
         .historyOf(other)
         .findLast((backup) => !history.includes(backup) && ledger.isStored(backup) && hasSameCa(backup));
       if (sign === undefined) this.count('excused: the store shows no sign of the other copy');
-      else if (time.nowMs - sign.takenMs >= copySilenceMs) this.count('excused: the other copy is silent for 35 days');
       else this.report(2, `${did}, which the rules of ${other.label} keep`);
     }
   }
@@ -178,11 +177,10 @@ export class Judge {
 
   /**
    * Rule 6, for retention. Call it after a scheduled backup.
-   * @returns whether a backup stays only for the week of grace, or until a copy of the cluster has been silent for
-   * long enough.
+   * @returns whether a backup stays only for a week of grace.
    */
   checkRetention(): boolean {
-    const { ledger, production, time } = this.#world;
+    const { ledger, production } = this.#world;
     const { cron, incrementMinutes, keep: asked } = production.settings.schedule;
     // A full backup is as old as its last increment, and more increments have come since retention ran.
     const chainSeconds = incrementMinutes === undefined ? 0 : (2 * (periodsMs[cron] ?? 0)) / 1000;
@@ -199,8 +197,8 @@ export class Judge {
       (backup) => backup.takenMs > production.installedMs || !ledger.keptForGood.has(backup),
     );
     const claimedMs = (backup: Backup) => Math.min(Date.parse(backup.manifest.time), storedMs(backup));
-    const recent = ledger.backups.filter(
-      (backup) => ledger.isStored(backup) && time.nowMs - storedMs(backup) < copySilenceMs + dayMs,
+    const keptIncrements = [...ledger.keptForGood].filter(
+      (backup) => ledger.isStored(backup) && backup.content.from !== undefined && !history.includes(backup),
     );
     // The week begins when the agents notice the decision, which is before their next backup at the latest.
     const { before = [], atMs = 0, aheadMs = 0 } = ledger.lastDecisions.get(production) ?? {};
@@ -221,7 +219,7 @@ export class Judge {
       if ([storedMs, claimedMs].some((timeOf) => ledger.kept(judged, keep, timeOf).has(backup))) {
         this.count("excused: the rules keep it by the node's or the store's time");
       } else if (!counted.includes(backup) || ledger.kept(counted, keep).has(backup)) {
-        this.count('excused: the owner keeps a line that shares it with an earlier installation');
+        this.count('excused: the owner keeps a copy that shares it with an earlier installation');
       } else if (before.includes(backup) && sinceNoticedMs <= graceMs + aheadMs) {
         this.count(
           sinceNoticedMs <= graceMs ? 'kept for the week of grace' : 'excused: a fast clock dated the decision',
@@ -230,9 +228,8 @@ export class Judge {
       } else if ([backup, fullBackups[fullBackups.indexOf(backup) + 1]].some(datesChangeOfKey)) {
         this.count('kept for the week after a change of key');
         isDelayed = true;
-      } else if (recent.some((candidate) => !history.includes(candidate) && candidate.ancestors.includes(backup))) {
-        this.count('excused: another copy may still need it');
-        isDelayed = true;
+      } else if (keptIncrements.some(({ ancestors }) => ancestors.includes(backup))) {
+        this.count('kept because an increment that the owner keeps may need it');
       } else {
         this.report(6, `${backup.name} is still stored, although ${JSON.stringify(asked)} doesn't keep it`);
       }

@@ -15,6 +15,8 @@ export interface Backup {
   readonly manifest: SnapshotManifest;
   readonly content: Content;
   readonly writer: ScheduledAgents;
+  /** Identifies the CA that signed it. */
+  readonly installedMs: number;
   /** The agent that took it, and how far its clock was ahead. */
   readonly by: Pick<Machine, 'agent' | 'aheadMs'>;
   /** The writer's history before this backup. */
@@ -42,7 +44,7 @@ export class Ledger {
   lost: readonly Backup[] = [];
   /** The backups that had been written when the owner last said that the smaller data was intended. */
   beforeIntended: readonly Backup[] = [];
-  /** The lines that the owner has chosen to keep. */
+  /** The backups that the owner has chosen to keep. */
   readonly keptForGood = new Set<Backup>();
   /** For each cluster, the last decision that its agents took part in, and must remember. */
   readonly knownDecisions = new Map<ScheduledAgents, Decision | undefined>();
@@ -50,6 +52,8 @@ export class Ledger {
   readonly lastDecisions = new Map<ScheduledAgents, Decision>();
   /** The backups that each cluster wrote or descends from, oldest first. */
   readonly #histories = new Map<ScheduledAgents, Backup[]>();
+  /** The backups that an answer or a rebuild has explained to each cluster. */
+  readonly #explained = new Map<ScheduledAgents, ReadonlySet<Backup>>();
   readonly #contents = new Map<string, Content>();
   readonly #bucket: CountingBucket;
 
@@ -76,6 +80,7 @@ export class Ledger {
       manifest,
       content,
       writer,
+      installedMs: writer.installedMs,
       ancestors: this.historyOf(writer),
       settings: writer.settings,
       by: { agent, aheadMs },
@@ -113,6 +118,7 @@ export class Ledger {
   /** Records the owner's decision about a backup and its ancestors. */
   onAnswer(cluster: ScheduledAgents, last: Backup, { isAdopted }: { readonly isAdopted: boolean }): void {
     if (this.lost.includes(last)) this.lost = [];
+    this.explain(cluster, [...last.ancestors, last]);
     if (!isAdopted) return [...last.ancestors, last].forEach((backup) => this.keptForGood.add(backup));
     const own = new Set([...this.historyOf(cluster), ...last.ancestors, last]);
     this.beginHistory(
@@ -120,6 +126,22 @@ export class Ledger {
       this.backups.filter((backup) => own.has(backup)),
     );
     this.onDecision(cluster);
+  }
+
+  explain(cluster: ScheduledAgents, backups: readonly Backup[]): void {
+    this.#explained.set(cluster, new Set([...(this.#explained.get(cluster) ?? []), ...backups]));
+  }
+
+  /** The stored backups that a copy of this cluster's agents wrote, and that must stop its deletions. */
+  unexplainedFor(cluster: ScheduledAgents): Backup[] {
+    const known = new Set([...this.historyOf(cluster), ...(this.#explained.get(cluster) ?? [])]);
+    return this.backups.filter(
+      (backup) =>
+        !known.has(backup) &&
+        this.isStored(backup) &&
+        backup.installedMs === cluster.installedMs &&
+        backup.content.data.uid === cluster.settings.cluster.uid,
+    );
   }
 
   readonly isStored = ({ objects }: Backup): boolean =>

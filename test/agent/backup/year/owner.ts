@@ -7,7 +7,6 @@ import { sendAnswers } from '../../../../plugin/backups/schedule/run-run.ts';
 import { shareBackupHistory } from '../../../../plugin/cluster/backup-states.ts';
 import { reportKeyUse } from '../../../../plugin/stores/report-key-use.ts';
 import { never } from './simulated-agent.ts';
-import { copySilenceMs } from './judge.ts';
 import { dayMs, minuteMs } from './simulated-time.ts';
 import type { World } from './world.ts';
 
@@ -35,12 +34,10 @@ export async function recover(world: World, { waitsOutDelays = false } = {}): Pr
   if (isBroken()) return;
   judge.count('recoveries');
   if (!judge.checkRetention() || !waitsOutDelays || isBroken()) return;
-  world.tell(
-    'all machines are switched off until the week of grace is over, and no other copy can still need a backup',
-  );
+  world.tell('all machines are switched off until the week of grace is over');
   production.stop();
   await judge.look();
-  time.nowMs += copySilenceMs + 2 * dayMs;
+  time.nowMs += 9 * dayMs;
   await production.start();
   await world.afterEvent();
   await world.pass(16 * minuteMs);

@@ -2,8 +2,8 @@
 import { describe, expect, test } from '@jest/globals';
 import { planRetention } from '../../../../core/backups/retention/plan-retention.ts';
 import type { RetentionRules } from '../../../../core/backups/retention/rules.ts';
-import { backupDigest } from '../../../../core/data/snapshot/answers.ts';
-import { decisionNow, emptyHistory, mergeHistories } from '../../../../core/data/snapshot/lineage.ts';
+import { backupDigest, setAsideId } from '../../../../core/data/snapshot/answers.ts';
+import { decisionNow, mergeHistories } from '../../../../core/data/snapshot/lineage.ts';
 import { hourMs, startMs, WritingCluster, type NumberedBackup } from '../../../support/suites/histories.ts';
 
 function planFor({ history }: WritingCluster, store: readonly NumberedBackup[], rules: RetentionRules) {
@@ -18,15 +18,29 @@ async function deletedBy(...given: Parameters<typeof planFor>) {
   return remove.map(({ snapshot }) => snapshot.name).sort();
 }
 
-test("a clone and its original delete neither each other's backups nor the ones that they share", async () => {
+test('a clone and its original delete nothing, however long the other has been silent', async () => {
   const original = new WritingCluster();
   const store = [original.backUp('shared', 0)];
   const clone = original.clone();
   for (const hour of [1, 2]) store.push(original.backUp(`original ${hour}`, hour), clone.backUp(`clone ${hour}`, hour));
-  expect(await deletedBy(original, store, { last: 1 })).toEqual(['original 1']);
-  expect(await deletedBy(clone, store, { last: 1 })).toEqual(['clone 1']);
-  store.push(original.backUp('much later', 40 * 24));
-  expect(await deletedBy(original, store, { last: 1 })).toEqual(['original 1', 'original 2', 'shared']);
+  store.push(original.backUp('much later', 400 * 24));
+  for (const [side, last] of [
+    [original, 'clone 2'],
+    [clone, 'much later'],
+  ] as const) {
+    expect(await planFor(side, store, { last: 1 })).toMatchObject({ remove: [], unexplained: [{ name: last }] });
+  }
+});
+
+test("a backup stays while another writer's increment that the owner keeps builds on it", async () => {
+  const original = new WritingCluster();
+  const [older, base] = [original.backUp('older', 0, { revision: 3 }), original.backUp('base', 1)];
+  const reverted = original.clone();
+  const increment = { from: 7, after: { name: 'base', sha256: base.manifest.sha256, time: base.manifest.time } };
+  const kept = original.backUp('kept', 2, { increment, revision: 9 });
+  reverted.history = { ...reverted.history, answers: [{ id: setAsideId(kept), number: 3 }] };
+  const store = [older, base, kept, reverted.backUp('new', 400 * 24, { revision: 20 })];
+  expect(await deletedBy(reverted, store, { last: 1 })).toEqual(['older']);
 });
 
 test('a rebuilt cluster deletes what it has inherited only after a week, and never what came after', async () => {
@@ -38,7 +52,7 @@ test('a rebuilt cluster deletes what it has inherited only after a week, and nev
   const next = rebuilt.backUp('next week', 9 * 24);
   expect(await deletedBy(rebuilt, [...store, next], { last: 2 })).toEqual(['first', 'rebuilt 1', 'second']);
   const alive = original.backUp('still running', 9 * 24);
-  expect(await deletedBy(rebuilt, [...store, alive, next], { last: 2 })).toEqual(['rebuilt 1']);
+  expect(await deletedBy(rebuilt, [...store, alive, next], { last: 2 })).toEqual([]);
 });
 
 function restore(cluster: WritingCluster, hours: { readonly planned: number; readonly done?: number }): void {
@@ -168,23 +182,6 @@ test('handles a restore that has no earlier backups', async () => {
   expect(await deletedBy(cluster, [cluster.backUp('a', 1), cluster.backUp('b', 2)], { last: 1 })).toEqual(['a']);
 });
 
-test("a clone's later backup doesn't end the week of grace", async () => {
-  const cluster = new WritingCluster();
-  const [clone, store] = [cluster.clone(), [cluster.backUp('before', 0)]];
-  restore(cluster, { planned: 1, done: 1 });
-  store.push(cluster.backUp('after', 2), clone.backUp('by the clone', 300));
-  expect(await deletedBy(cluster, store, { last: 1 })).toEqual([]);
-});
-
-test('keeps unnumbered backups while a clone is running', async () => {
-  const cluster = new WritingCluster();
-  const store = [cluster.clone().backUp('old', 0, { lineage: undefined }), cluster.clone().backUp('by the clone', 1)];
-  expect(await deletedBy(cluster, [...store, cluster.backUp('new', 2)], { last: 1 })).toEqual([]);
-  expect(await deletedBy(cluster, [...store, cluster.backUp('35 days later', 1 + 35 * 24)], { last: 1 })).toEqual([
-    'old',
-  ]);
-});
-
 test('the last backup before a loss of data stays until the owner releases it', async () => {
   const cluster = new WritingCluster();
   const large = cluster.backUp('large', 0, { keys: 1_000 });
@@ -195,7 +192,7 @@ test('the last backup before a loss of data stays until the owner releases it', 
 });
 
 describe("an earlier installation's backups, once adopted,", () => {
-  const answerId = (kind: string, digit = '0') => `${kind}-${digit.repeat(20)}`;
+  const answerId = (kind: string) => `${kind}-${'0'.repeat(20)}`;
   function adopt(hours: readonly number[], more = {}) {
     const [earlier, cluster] = [new WritingCluster(), new WritingCluster()];
     const adopted = hours.map((hour) => earlier.backUp(`adopted ${hour}`, hour, more));
@@ -210,7 +207,7 @@ describe("an earlier installation's backups, once adopted,", () => {
   test('expire by the rules, unlike those that were not adopted', async () => {
     const { cluster, store } = adopt([0, 1]);
     const others = [
-      new WritingCluster().backUp('stranger', 0),
+      new WritingCluster().backUp('stranger', 0, { signature: { certificate: '', at: '', value: '' } }),
       cluster.clone().backUp('unnumbered', 0, { lineage: undefined, outside: 'left' }),
     ];
     expect(await deletedBy(cluster, [...others, ...store], { last: 3 })).toEqual(['adopted 0']);
@@ -240,14 +237,5 @@ describe("an earlier installation's backups, once adopted,", () => {
   test('stay if their cluster turns out to be running', async () => {
     const { earlier, cluster, store } = adopt([0, 1]);
     expect(await deletedBy(cluster, [...store, earlier.backUp('alive', 12)], { last: 2 })).toEqual([]);
-  });
-
-  test.each<[what: string, ids: string[], deleted: string[]]>([
-    ['stay if a running copy shares the adoption', [answerId('intended'), answerId('ours')], []],
-    ['expire if that copy has adopted other backups', [answerId('intended'), answerId('ours', '1')], ['adopted 0']],
-  ])('%s', async (_, ids, deleted) => {
-    const { cluster, store } = adopt([0]);
-    const copy = new WritingCluster({ ...emptyHistory, answers: ids.map((id) => ({ id, number: 1 })) });
-    expect(await deletedBy(cluster, [...store, copy.backUp('by the copy', 12)], { last: 2 })).toEqual(deleted);
   });
 });

@@ -1,6 +1,7 @@
 import { expect, test } from '@jest/globals';
 import fc from 'fast-check';
 import { emptyHistory } from '../../../../core/data/snapshot/lineage.ts';
+import { hashOfRecipients } from '../../../../core/backups/key-use.ts';
 import { findBackupsOfReplacedKeys } from '../../../../core/backups/retention/grace.ts';
 import {
   planCheckedRetention,
@@ -201,9 +202,24 @@ test.each<[rules: RetentionRules, changeDay: number]>([
   },
 );
 
+test.each([
+  ['its time', 1440, 1],
+  ['an earlier use of the key', 600, 2],
+  ['a time that the store contradicts', 9_000, 2],
+])('the first backup with a new key may expire only if the history has its time, given %s', (_what, minutes, count) => {
+  const dated = (entry: ReturnType<typeof backupAt>) => ({
+    entry,
+    timeMs: Date.parse(entry.manifest.time),
+    orderMs: 0,
+  });
+  const backups = [2880, 1440, 0].map((at) => dated(backupAt(at, { encryptTo: [at === 0 ? 'old' : 'new'] })));
+  const keys = [{ recipients: hashOfRecipients(['new']), since: backupAt(minutes).manifest.time }];
+  expect(findBackupsOfReplacedKeys(backups, { ...emptyHistory, keys }, () => true).size).toBe(count);
+});
+
 test("the newest backup's key doesn't count as replaced", () => {
   const entry = backupAt(0, { encryptTo: ['only'] });
-  expect(findBackupsOfReplacedKeys([{ entry, timeMs: 0, orderMs: 0 }], () => true).size).toBe(0);
+  expect(findBackupsOfReplacedKeys([{ entry, timeMs: 0, orderMs: 0 }], emptyHistory, () => true).size).toBe(0);
 });
 
 test("an increment or an unverified backup can't be the last backup of a replaced key", async () => {

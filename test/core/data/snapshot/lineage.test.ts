@@ -7,7 +7,7 @@ import {
   sortByHistory,
   type BackupHistory,
 } from '../../../../core/data/snapshot/lineage.ts';
-import { findHeads } from '../../../../core/data/snapshot/lines.ts';
+import { findHeads } from '../../../../core/data/snapshot/stored-histories.ts';
 import { manifestOf } from '../../../agent/backup/stored-backups.ts';
 import { WritingCluster, type NumberedBackup } from '../../../support/suites/histories.ts';
 
@@ -25,6 +25,7 @@ const history: fc.Arbitrary<BackupHistory> = fc.record(
         number,
       }),
     ),
+    setAside: fc.dictionary(fc.constantFrom('a', 'b', 'c'), number),
     adopted: fc.dictionary(fc.constantFrom('cp1', 'cp2'), time),
     rebuilt: fc.record({ at: time, number }),
   },

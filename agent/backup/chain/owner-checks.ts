@@ -1,4 +1,5 @@
 import { setImmediate } from 'node:timers/promises';
+import { isDeepStrictEqual } from 'node:util';
 import type { StoreQuestion } from '../../../core/backups/node-state.ts';
 import type { ScheduleRecord } from '../../../core/backups/schedule.ts';
 import { whyNotSigned, type SnapshotOwner } from '../../../core/backups/retention/ownership.ts';
@@ -8,11 +9,12 @@ import { isEncryptedToRecipients } from '../../../core/data/snapshot/increment/c
 import { emptyHistory, isInHistory, sortByHistory } from '../../../core/data/snapshot/lineage.ts';
 import type { ListedFiles } from '../../../core/backups/list-files.ts';
 import type { SnapshotManifest } from '../../../core/data/snapshot/manifest.ts';
+import { sharesOrigin } from '../../../core/data/snapshot/stored-histories.ts';
 import type { Store } from '../../../core/backups/store/store.ts';
 import type { InstallationClient } from '../../access/installation.ts';
 import type { BackupHistoryKeeper } from '../history.ts';
 import type { MachineRecord } from '../machine-record.ts';
-import type { Settings } from '../newer-settings.ts';
+import { withNewerSettings, type Settings } from '../newer-settings.ts';
 import type { BackupStoreManager } from '../node-stores.ts';
 import type { PeerBackupState } from '../peer-states.ts';
 import type { MemberFacts } from '../read-member.ts';
@@ -62,7 +64,7 @@ interface CheckInProgress {
 }
 
 /** Works out which of a store's backups belong to this cluster. Runs as part of each chain check. */
-export class LineChecker {
+export class OwnerChecker {
   readonly #backups: BackupCheckContext;
   readonly #surveys = new Map<string, StoreSurvey>();
   /** When this agent started, by the monotonic clock, which stops while the machine is suspended. */
@@ -72,8 +74,10 @@ export class LineChecker {
    * objects that the catalog caches.
    */
   readonly #signatureCache = new WeakMap<SnapshotManifest, { readonly trustKey: string; readonly isSigned: boolean }>();
-  /** Backups by unreachable nodes that we have already compared with the data of this node's member. */
+  /** Backups that we have already compared with the data of this node's member. */
   readonly #comparedManifests = new WeakSet<SnapshotManifest>();
+  /** For each schedule, the unknown backups under this node's name that its first check has found. */
+  readonly #unknownAtStart = new Map<string, ReadonlySet<string>>();
 
   constructor(backups: BackupCheckContext) {
     this.#backups = backups;
@@ -99,25 +103,41 @@ export class LineChecker {
     const peers = check.hasNewerSettings || backups.some(isUnknown) ? await this.#backups.peers(signal) : [];
     const respondingNodes = new Set([node, ...peers.map((other) => other.node)]);
     const silentNodes = dependencies.installation.nodes().filter((nodeName) => !respondingNodes.has(nodeName));
-    const unclaimedBackups = backups.filter(
-      (backup) => isUnknown(backup) && !respondingNodes.has(backup.manifest.node),
+    const unknownBackups = backups.filter(isUnknown);
+    const forgottenBackups = await this.#mayHaveForgotten(unknownBackups, settings);
+    const unclaimedBackups = unknownBackups.filter(({ manifest }) => !respondingNodes.has(manifest.node));
+    await this.#adoptIfDataMatches(
+      [...unclaimedBackups, ...forgottenBackups],
+      { schedule: schedule.name, recipients },
+      signal,
     );
-    await this.#adoptIfDataMatches(unclaimedBackups, { schedule: schedule.name, recipients }, signal);
     const isInQuestion = ({ isSigned, manifest }: SurveyedBackup) =>
       !isSigned || !isInHistory(manifest, history.current);
     const member = backups.some(isInQuestion) ? await this.#backups.member() : undefined;
-    const context = {
-      schedule: { name: schedule.name, settings, recipients },
-      etcdClusterId: member?.etcdClusterId,
-      silentNodes,
-      previousQuestions,
-    };
+    const context = { schedule: { name: schedule.name, settings, recipients }, member, silentNodes, previousQuestions };
     return { ...(await this.#review(backups, context, check.answers)), silentNodes };
   }
 
   /**
-   * Adds an unreachable node's newest backup and its ancestors to our history, if our member has the same writes. This
-   * covers the case where the agents' port is blocked but etcd's members still replicate.
+   * The backups that this node may have taken while it couldn't save its history, before the agent restarted. A clone of
+   * an idle etcd has our data too, so nothing may point to a clone.
+   */
+  async #mayHaveForgotten(unknownBackups: readonly SurveyedBackup[], settings: Settings): Promise<SurveyedBackup[]> {
+    const { node, machine, history } = this.#backups;
+    const backups = unknownBackups.filter(({ manifest }) => manifest.node === node);
+    const namesAtStart = this.#unknownAtStart.get(settings.schedule.name) ?? new Set(backups.map(({ name }) => name));
+    this.#unknownAtStart.set(settings.schedule.name, namesAtStart);
+    const isPossible = ({ name, manifest }: SurveyedBackup) =>
+      namesAtStart.has(name) && sharesOrigin(manifest, history.current);
+    if (backups.length === 0 || !backups.every(isPossible)) return [];
+    if (withNewerSettings(backups, settings).length > 0) return [];
+    // After a reboot, etcd may start later than the agent.
+    return (await this.#backups.member()) !== undefined && (await machine.check()) === undefined ? backups : [];
+  }
+
+  /**
+   * Adds a node's newest backup and its ancestors to our history, if our member has the same writes. This covers a node
+   * that has forgotten its backups, and one whose agents' port is blocked while etcd's members still replicate.
    */
   async #adoptIfDataMatches(
     unclaimedBackups: readonly SurveyedBackup[],
@@ -170,7 +190,7 @@ export class LineChecker {
   /** Records the answers that match a question, and returns the remaining questions. */
   async #review(
     backups: readonly SurveyedBackup[],
-    context: Pick<ReviewContext, 'schedule' | 'etcdClusterId' | 'silentNodes' | 'previousQuestions'>,
+    context: Pick<ReviewContext, 'schedule' | 'member' | 'silentNodes' | 'previousQuestions'>,
     answers: readonly string[],
   ): Promise<StoreReview> {
     const { history, dependencies } = this.#backups;
@@ -178,15 +198,14 @@ export class LineChecker {
     const startedMs = Date.now() - (performance.now() - this.#startedMs);
     const runReview = () =>
       reviewStore(backups, { ...context, ...this.#backups.owner(), startedMs, nowMs: Date.now() });
-    const firstReview = runReview();
-    const acceptedOffers = [...firstReview.offers].filter(
-      ([id]) => [...answers, ...firstReview.provenIds].includes(id) && !isAnswered(history.current, id),
-    );
-    for (const [id, historyUpdate] of acceptedOffers) {
+    const [firstReview, answersBefore] = [runReview(), history.current.answers];
+    for (const [id, historyUpdate] of firstReview.offers) {
+      if (!answers.includes(id) || isAnswered(history.current, id)) continue;
       await history.merge(historyUpdate);
-      if (answers.includes(id)) log(`accepted ${id}`);
+      log(`accepted ${id}`);
     }
-    const result = acceptedOffers.length === 0 ? firstReview : runReview();
+    await history.merge(firstReview.settled);
+    const result = isDeepStrictEqual(history.current.answers, answersBefore) ? firstReview : runReview();
     for (const { kind, name } of result.questions) {
       if (
         kind !== 'set-back' ||
