@@ -1,5 +1,7 @@
 /** Decides what a schedule's backups in one store can restore, and whether their chain can be extended. Pure. */
-import type { RunRecord } from '../../../core/backups/node-state.ts';
+import type { BackupChainStatus, RunRecord } from '../../../core/backups/node-state.ts';
+import type { ScheduleRecord } from '../../../core/backups/schedule.ts';
+import { snapshotTimestampMs } from '../../../core/data/snapshot/taken-at.ts';
 import { isQuorumConfirmed, isSnapshotSuperseded } from '../../../core/data/snapshot/confirmed.ts';
 import { BackupChains, isEncryptedToRecipients, type ChainBreak } from '../../../core/data/snapshot/increment/chain.ts';
 import { maxMarkedMs } from '../../../core/data/snapshot/increment/marks.ts';
@@ -186,4 +188,20 @@ function findSuspects(
 function wasDrilled({ manifest }: StoredSnapshot, { drilled }: RunRecord): boolean {
   if (drilled === undefined || manifest.schedule?.tick !== drilled.tick) return false;
   return drilled.time === undefined ? manifest.increment === undefined : drilled.time === manifest.time;
+}
+
+/** Describes the newest backup of a chain for the node's state. */
+export function toRecoveryPoint(
+  { name, manifest, modifiedAt }: StoredSnapshot,
+  schedule: ScheduleRecord,
+): BackupChainStatus['newest'] {
+  return {
+    name,
+    store: schedule.store,
+    schedule: schedule.name,
+    time: new Date(snapshotTimestampMs(manifest, modifiedAt)).toISOString(),
+    revision: manifest.revision,
+    verified: manifest.verified?.how ?? '',
+    etcdClusterId: manifest.cluster.etcdClusterId,
+  };
 }

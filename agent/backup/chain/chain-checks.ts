@@ -38,7 +38,12 @@ import { settingsOf, withNewerSettings, type Settings } from '../newer-settings.
 import { backupRecordsFolder, prefixesInRuns } from '../records.ts';
 import { readNamedSnapshot, type StoredSnapshot } from '../retain.ts';
 import { findPrefixes } from './find-prefixes.ts';
-import { assessBackupChain, type BackupChainInputs, type BackupChainAssessment } from './assess-chain.ts';
+import {
+  assessBackupChain,
+  toRecoveryPoint,
+  type BackupChainInputs,
+  type BackupChainAssessment,
+} from './assess-chain.ts';
 import { whyLatestNeedsOtherKey } from './latest-key.ts';
 import { OwnerChecker, type BackupCheckContext } from './owner-checks.ts';
 import {
@@ -482,19 +487,4 @@ export class BackupChainChecker {
     this.#rereadFiles.set(link.manifest, verification);
     return verification.isDamaged ? damagedBackupText : undefined;
   }
-}
-
-function toRecoveryPoint(
-  { name, manifest, modifiedAt }: StoredSnapshot,
-  schedule: ScheduleRecord,
-): BackupChainStatus['newest'] {
-  return {
-    name,
-    store: schedule.store,
-    schedule: schedule.name,
-    time: new Date(snapshotTimestampMs(manifest, modifiedAt)).toISOString(),
-    revision: manifest.revision,
-    verified: manifest.verified?.how ?? '',
-    etcdClusterId: manifest.cluster.etcdClusterId,
-  };
 }
