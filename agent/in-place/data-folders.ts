@@ -39,7 +39,12 @@ export async function findDataFolders(
   const etcdUser = (await root.stat(setup.dataDir).catch(() => undefined))?.uid ?? 0;
   const isWritableByOthers = createWritableCheck(new Set([0, process.getuid?.() ?? 0, etcdUser]), root);
   const folders: DataFolder[] = [];
-  for (const { path } of candidates.slice(0, maxFolders)) {
+  const isOpen = await Promise.all(candidates.map(({ path }) => isWritableByOthers(`${path}/snap/db`)));
+  // Limit each kind by itself, so that nobody can hide the real folder behind newer ones.
+  const groups = Map.groupBy(candidates, ({ path }, index) =>
+    path.startsWith(`${setup.dataDir}/`) ? 'own' : isOpen[index],
+  );
+  for (const { path } of [...groups.values()].flatMap((group) => group.slice(0, maxFolders))) {
     const member = await root.localPath(path);
     folders.push({
       ...(await inspectDataCopy(path, { member, wal: join(member, 'wal') }, false)),

@@ -30,6 +30,7 @@ export interface InPlaceHost extends HostWithCommandRunner {
   readonly stateDirectory: string;
 }
 
+const dropInFolder = '/etc/systemd/system/kubelet.service.d';
 const pkiFolder = '/etc/kubernetes/pki';
 /** The folders whose files are collected, without their subfolders. */
 const flatFolders = [
@@ -37,7 +38,7 @@ const flatFolders = [
   defaultManifestFolder,
   '/var/lib/kubelet',
   '/var/lib/kubelet/pki',
-  '/etc/systemd/system/kubelet.service.d',
+  dropInFolder,
 ];
 const kubeletEnvironmentFiles = ['/etc/default/kubelet', '/etc/sysconfig/kubelet'];
 /** A kubelet that can't work exits within seconds, and systemd starts it again. */
@@ -151,6 +152,11 @@ async function findAnsweringRuntime(root: HostFilesystem): Promise<string> {
   return configured;
 }
 
+/** The kubelet validates its configuration, and then gives up on the missing kubeconfig before it has changed anything. */
+const configCheck = `folder=$(mktemp -d); trap 'rm -rf "$folder"' EXIT
+timeout 20 unshare --net "$1" --config /var/lib/kubelet/config.yaml --kubeconfig "$folder/absent" \\
+  --cert-dir "$folder" --root-dir "$folder" 2>&1 | grep -q 'absent: no such file'`;
+
 async function inspectKubelet(host: InPlaceHost): Promise<RemainsReply['kubelet']> {
   const { root, node, run } = host;
   const unitState = await run(['systemctl', 'show', '--property=LoadState,ActiveState', 'kubelet.service']);
@@ -176,8 +182,14 @@ async function inspectKubelet(host: InPlaceHost): Promise<RemainsReply['kubelet'
   for (const [flag, value] of works ? [] : flags) {
     await run([program, `--${flag}=${value}`, '--version']).catch(() => rejectedFlags.push(flag));
   }
+  const acceptsConfig =
+    works ||
+    (await run(['sh', '-c', configCheck, 'sh', program]).then(
+      () => true,
+      () => false,
+    ));
   const isActive = /ActiveState=activ/.test(unitState);
-  return { works, isActive, program, flags: Object.fromEntries(flags), rejectedFlags };
+  return { works, acceptsConfig, isActive, program, flags: Object.fromEntries(flags), rejectedFlags };
 }
 
 async function doesKubeletWork(host: InPlaceHost): Promise<boolean> {
@@ -186,11 +198,13 @@ async function doesKubeletWork(host: InPlaceHost): Promise<boolean> {
   const start = pid === undefined ? undefined : await readProcessStartTime(root, pid);
   if (start === undefined || Date.now() - Date.parse(start.startedAt) < minKubeletUptimeMs) return false;
   // A running kubelet says nothing about files that were changed after it read them.
-  for (const path of [
+  const dropIns = ((await root.namesIn(dropInFolder)) ?? []).map((name) => `${dropInFolder}/${name}`);
+  const settingFiles = [
     '/var/lib/kubelet/config.yaml',
     '/var/lib/kubelet/kubeadm-flags.env',
     ...kubeletEnvironmentFiles,
-  ]) {
+  ];
+  for (const path of [...settingFiles, ...dropIns]) {
     const { ctimeMs = path.endsWith('.yaml') ? Infinity : 0 } = (await root.stat(path).catch(() => undefined)) ?? {};
     if (ctimeMs > Date.parse(start.startedAt) + 1_000) return false;
   }

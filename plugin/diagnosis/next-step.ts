@@ -7,7 +7,13 @@ import { continuesOperation, repairArguments } from '../repairs/repair.ts';
 import type { Effect } from '../safety/effects.ts';
 import { earlyRenewals, postponedRenewalNote } from './early-renewal.ts';
 import { type Finding, type ReportedFinding, withAdvice } from './finding.ts';
-import { type DiagnosisResult, type RemedyOutcome, runnableRemedies, whyWithheld } from './offered-remedies.ts';
+import {
+  type DiagnosisResult,
+  isUnanswered,
+  type RemedyOutcome,
+  runnableRemedies,
+  whyWithheld,
+} from './offered-remedies.ts';
 import { formatRemedyCommand, isSameRepair, type Remedy, sortByDataLoss, sortByRepairOrder } from './remedy.ts';
 import { needsEtcdToStartOn, weighRemedy } from './weigh-remedy.ts';
 
@@ -46,7 +52,8 @@ export type Step =
   /** The best remedy loses data, and the user hasn't allowed that. */
   | ({ readonly does: 'refuse'; readonly failure: Failure } & Choice)
   | { readonly does: 'look-again'; readonly because: 'changed' | 'recovering' }
-  | { readonly does: 'stop'; readonly notes: readonly string[] };
+  /** `mayPass`: the cluster was changing, or an agent was late, so another run may find a remedy. */
+  | { readonly does: 'stop'; readonly notes: readonly string[]; readonly mayPass?: true };
 
 /** How many times to start over because the cluster has changed, or may have. */
 const maxRetries = 3;
@@ -66,7 +73,8 @@ export function nextStep(
   if ('does' in choice) return choice;
   const { remedy, refused, objection } = choice;
   const mayRetry = history.filter(({ end }) => end === 'changed' || end === 'outdated').length < maxRetries;
-  const keepsChanging = stop('Stopped, because the cluster keeps changing. Once it has settled, run this again.');
+  const notes = ['Stopped, because the cluster keeps changing. Once it has settled, run this again.'];
+  const keepsChanging = { does: 'stop', notes, mayPass: true } as const;
   if (remedy !== undefined) {
     if (!mayRetry) return keepsChanging;
     const savesFirst = attempts.length === 0 && !history.some(({ end }) => end === 'outdated');
@@ -83,10 +91,11 @@ export function nextStep(
   if (secondAnswers.some((answer) => answer?.failure === undefined)) {
     return mayRetry ? { does: 'look-again', because: 'changed' } : keepsChanging;
   }
-  return stop(objection && `Stopped: ${objection}`, postponedRenewalNote(diagnosis, attempts.length > 0));
+  const step = stop(objection && `Stopped: ${objection}`, postponedRenewalNote(diagnosis, attempts.length > 0));
+  return refused.some(({ failure }) => isUnanswered(failure, look.inspection)) ? { ...step, mayPass: true } : step;
 }
 
-function stop(...notes: readonly (string | undefined)[]): Step {
+function stop(...notes: readonly (string | undefined)[]): Step & { does: 'stop' } {
   return { does: 'stop', notes: notes.filter((note) => note !== undefined) };
 }
 

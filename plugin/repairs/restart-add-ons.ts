@@ -37,6 +37,7 @@ export function withAddOnRestarts(plan: Plan, nodeStates: readonly NodeState[]):
 
 function replacedFiles({ does }: NodeStep): readonly string[] {
   if (does.kind === 'exchange-certificates') return does.pairs.flatMap(({ certFile, keyFile }) => [certFile, keyFile]);
+  if (does.kind === 'exchange-configuration') return does.files.map(({ path }) => path);
   if (does.kind === 'exchange-files') return does.files.map(({ file }) => file);
   return does.kind === 'replace-addresses' ? does.files : [];
 }

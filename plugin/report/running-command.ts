@@ -16,7 +16,8 @@ export const withoutNodePattern =
   /^kubectl etcd (?:status|member (?:list|add|remove|update|promote|move-leader)|alarm \w+|compact|compaction|defrag|endpoint \w+|get|ls|put|del|watch|usage|bundle \w+|snapshot (?:save|restore|verify|list|copy|import|delete|prune|status|objects|get|keys|ls|usage|diff))(?= |$)/;
 
 /** Commands that get no connection flags, because they connect to no cluster or already specify one. */
-const noConnectionPattern = /^kubectl (?:config|krew|etcd (?:completion|rebuild))\b| --(?:help|kubeconfig|context)\b/;
+const noConnectionPattern =
+  /^kubectl (?:config|krew|etcd (?:completion|rebuild(?! --in-place)))\b| --(?:help|kubeconfig|context)\b/;
 /**
  * For each of our connection flags, the commands that must not get it, because they lack the flag or give it another
  * meaning. For example, `access save` replaces the access file.

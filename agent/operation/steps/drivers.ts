@@ -45,7 +45,7 @@ const drivers: { readonly [Kind in StepKind]: StepDriver<Kind> | StepDriverWitho
   rehearse: dryRunDataSwapStep,
   stop: stopWorkloadsStep,
   exchange: swapDataDirStep,
-  'exchange-configuration': exchangeConfigurationStep,
+  'exchange-configuration': withAddOnRestart(exchangeConfigurationStep),
   fence: fenceNodesStep,
   'lift-fence': unfenceNodeStep,
   'set-aside': moveOldMemberDataStep,

@@ -1,12 +1,17 @@
 import { lstat, mkdir, readFile, readlink, symlink } from 'node:fs/promises';
 import { dirname, join, posix } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { renameDurably, syncDirectory, writeDurably } from '../../../core/base/files/durable.ts';
 import { decodeJson } from '../../../core/base/protocol/decode.ts';
 import { newConfiguration, type NewConfiguration } from '../../../core/base/protocol/in-place.ts';
+import { scaledDelayMs } from '../../../core/base/time/time-scale.ts';
 import { startUnit } from '../../control/start-unit.ts';
 import { pathExists } from '../../host/fs/paths.ts';
 import { restartKubeletStep } from './restart-kubelet.ts';
 import type { StepContext, StepDriver } from './step.ts';
+
+/** About how long a kubelet needs to start its static pods. */
+const kubeletStartMs = scaledDelayMs(5_000);
 
 /**
  * Stops the control plane, sets its old files aside, and writes the new ones. The kubelet is stopped meanwhile, so that
@@ -37,7 +42,7 @@ export const exchangeConfigurationStep: StepDriver<'exchange-configuration'> = {
     await restartKubeletStep.apply({ kind: 'restart-kubelet', readyFor: pods }, context);
   },
 
-  undo: async ({ files, pods, kubelet }, context) => {
+  undo: async ({ files, kubelet }, context) => {
     const { run } = context;
     await run(['systemctl', 'stop', 'kubelet']);
     for (const { path, aside, existed, staysAside } of files.toReversed()) {
@@ -49,8 +54,9 @@ export const exchangeConfigurationStep: StepDriver<'exchange-configuration'> = {
       if (existed && staysAside !== true) await renameDurably(localAside, localPath);
     }
     await run(['systemctl', 'daemon-reload']);
-    if (kubelet === 'failing') await startUnit('kubelet', ['restart', '--no-block'], run);
-    if (kubelet === 'working') await restartKubeletStep.apply({ kind: 'restart-kubelet', readyFor: pods }, context);
+    if (kubelet !== 'stopped') await startUnit('kubelet', ['restart', '--no-block'], run);
+    // Don't wait for more than its start: a kubelet that was running may be unable to read its old files again.
+    if (kubelet === 'working') await sleep(kubeletStartMs, undefined, { signal: context.signal });
   },
 };
 

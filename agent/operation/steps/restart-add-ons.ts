@@ -20,7 +20,7 @@ const kubeletNoticeDelayMs = 2_000;
 
 type Context = Pick<StepContext, 'root' | 'node' | 'signal' | 'progress'>;
 type Restarts = Pick<StepOfKind<FileReplacingKind>, 'restarts' | 'restartsWhenUndone'>;
-type FileReplacingKind = 'exchange-certificates' | 'exchange-files' | 'replace-addresses';
+type FileReplacingKind = 'exchange-certificates' | 'exchange-configuration' | 'exchange-files' | 'replace-addresses';
 
 export function withAddOnRestart<Kind extends FileReplacingKind>({ apply, undo }: StepDriver<Kind>): StepDriver<Kind> {
   return {

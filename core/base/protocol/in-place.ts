@@ -40,6 +40,8 @@ export const remainsRequest = v.object({ manifests: v.array(v.string()) });
 const kubeletRemains = v.object({
   /** Whether it has been running for a while, and can start static pods. */
   works: v.boolean(),
+  /** Whether it finds its config.yaml valid. */
+  acceptsConfig: v.boolean(),
   /** Whether systemd runs it, or keeps trying to. */
   isActive: v.boolean(),
   program: absolutePath,

@@ -399,6 +399,7 @@ const putBackFilesStep = v.object({
  */
 const exchangeConfigurationStep = v.object({
   kind: v.literal('exchange-configuration'),
+  ...addOnRestarts,
   file: operationFileName,
   pods: v.array(workload),
   /** `staysAside` is set for a manifest that undo must not put back. See `startsAgain` in the `stop` step. */

@@ -12,7 +12,7 @@ import { parseFromFlag } from './parse-flags.ts';
 export async function runInPlace(input: CommandInput<RebuildFlags>): Promise<ExitCode> {
   const { flags } = input;
   validateConfirmationFlags(flags);
-  const [otherFlag] = toFlags(flags, 'rehearse', 'endpoint', 'newKeys', 'skipPods', 'encryptTo', 'port');
+  const [otherFlag] = toFlags(flags, 'rehearse', 'endpoint', 'skipPods', 'encryptTo', 'port');
   if (otherFlag !== undefined) {
     const next = otherFlag === '--rehearse' ? 'use --dry-run: --in-place always rehearses' : 'omit it';
     throw wrongUsage(`${otherFlag} is for new machines, and cannot be combined with --in-place`, next);

@@ -15,6 +15,7 @@ import { commandFailure } from '../../connect/ssh/failures.ts';
 export const controlPlaneMarkerFiles: readonly string[] = [
   '/etc/kubernetes/manifests/etcd.yaml',
   '/etc/kubernetes/manifests/kube-apiserver.yaml',
+  '/etc/kubernetes/scheduler.conf',
   '/etc/kubernetes/pki/etcd',
   '/etc/kubernetes/pki/apiserver.crt',
   '/etc/kubernetes/ssl/apiserver.crt',

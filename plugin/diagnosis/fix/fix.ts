@@ -67,7 +67,9 @@ export async function applyRemedies(fixContext: FixContext): Promise<FixResult> 
         continue;
       }
       const isLastResortLeft =
-        step.does === 'stop' && attemptsIn(history).every(({ remedy }) => remedy.kind !== 'rebuild');
+        step.does === 'stop' &&
+        step.mayPass !== true &&
+        attemptsIn(history).every(({ remedy }) => remedy.kind !== 'rebuild');
       const lastResort = isLastResortLeft
         ? await findLastResort(look, fixContext.repairer, fixContext.flags)
         : undefined;

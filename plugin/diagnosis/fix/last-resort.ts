@@ -2,12 +2,14 @@
 import { otherwise, withCondition } from '../../../core/base/errors/advice.ts';
 import { isOneOf } from '../../../core/base/errors/failure.ts';
 import { reachableNodes, unreachableNodesNotMarkedDead } from '../../cluster/cluster.ts';
+import { hasReadyApiServer } from '../../cluster/control-plane.ts';
 import { justifiedBy } from '../../repairs/justification.ts';
 import { repairStep } from '../../repairs/repair.ts';
 import { type Finding, isCause, type ReportedFinding, withAdvice } from '../finding.ts';
 import { type DiagnosisResult, runnableRemedies } from '../offered-remedies.ts';
 import { isRule, partOfFinding } from '../parts.ts';
 import type { Remedy } from '../remedy.ts';
+import { areAllNodesReset } from '../rules/control-plane/node.ts';
 import type { Repairer } from './repairer.ts';
 
 /** Whether the finding shows that the cluster is still changing, or a fault that no new configuration cures. */
@@ -26,14 +28,16 @@ export async function findLastResort(
   { allowDataLoss }: { readonly allowDataLoss?: boolean } = {},
 ): Promise<Remedy | undefined> {
   const nodes = reachableNodes(inspection).filter(({ details }) => details.fencedBy === undefined);
-  const hasKubelets = nodes.every(({ controlPlane }) =>
-    controlPlane?.components.some(({ role }) => role === 'kubelet'),
+  const hasOtherSetup = nodes.some(
+    ({ details: { etcd, noEtcd } }) =>
+      (etcd?.host ?? 'static-pod') !== 'static-pod' || noEtcd?.reason === 'etcd-external',
   );
   if (
     nodes.length === 0 ||
-    !hasKubelets ||
+    hasOtherSetup ||
+    areAllNodesReset(inspection) ||
     inspection.etcd !== undefined ||
-    nodes.some(({ details }) => details.apiServer?.state === 'ready') ||
+    nodes.some(hasReadyApiServer) ||
     unreachableNodesNotMarkedDead(inspection).length > 0 ||
     !findings.some(({ severity }) => severity === 'critical') ||
     findings.some(standsInTheWay)

@@ -164,8 +164,8 @@ export const sharedKeysLostRule: Rule = (cluster) =>
                 ? [
                     {
                       when: 'if no copy exists anywhere',
-                      note: 'see how to set up a control plane with new keys',
-                      args: ['rebuild', '--help'],
+                      note: 'set up the control plane anew, with new keys',
+                      ...repairStep({ kind: 'rebuild', dead: cluster.deadNodes, because: justifiedBy('not-serving') }),
                     },
                   ]
                 : []),

@@ -9,7 +9,11 @@ import {
 } from '../../../core/base/errors/failure.ts';
 import { inLines } from '../../../core/base/errors/advice.ts';
 import type { DataFolder } from '../../../core/base/protocol/in-place.ts';
-import { isEmptyCopy, mayShareRaftHistory } from '../../../core/cluster/view/compare-data.ts';
+import {
+  isEmptyCopy,
+  logStartsFromEmptyCluster,
+  mayShareRaftHistory,
+} from '../../../core/cluster/view/compare-data.ts';
 import { findUnreplicatedWrites } from '../../../core/cluster/view/hazards.ts';
 import type { NodeDataCopy } from '../../../core/cluster/view/member-groups.ts';
 
@@ -35,6 +39,8 @@ export interface DataCopy {
 
 /** A copy that was last written this long before the newest one is from before the outage, and tells no other story. */
 const outageWindowMs = 12 * 3_600_000;
+/** An earlier cluster's data is a leftover if it was unused for this long before the current cluster began. */
+const leftoverAgeMs = 7 * 86_400_000;
 const maxListedCopies = 6;
 
 export function copyOfFolder(folder: FolderOnNode): DataCopy {
@@ -54,32 +60,43 @@ export function contains(copy: DataCopy, other: DataCopy): boolean {
   return (copy.uid ?? other.uid) === other.uid && copy.revision >= other.revision && isLater;
 }
 
-/** Excludes what an etcd has written after it started without data, unless an API server has made a cluster of it. */
+/**
+ * Excludes what an etcd has written after it started without data, unless an API server has made a cluster of it. Other
+ * folders may have no readable UID because they are damaged or encrypted.
+ */
 function mayBeCluster({ folder, uid }: DataCopy): boolean {
-  return uid !== undefined || (folder !== undefined && folder.revision === undefined && !isEmptyCopy(folder));
+  if (uid !== undefined || folder === undefined) return uid !== undefined;
+  return !isEmptyCopy(folder) && (folder.revision === undefined || !logStartsFromEmptyCluster(folder));
+}
+
+/** Whether the user has evidently gone on with `other`, although it may lack writes of `copy`. */
+function isHistory(copy: DataCopy, other: DataCopy, installedUid: string | undefined): boolean {
+  const gapMs = (from = '', to = '') => Date.parse(to) - Date.parse(from);
+  if (other.folder === undefined) return false;
+  if (other.uid === copy.uid) {
+    // etcd renews a folder's time at each start, also on a disk that was set back.
+    const isOlder = gapMs(copy.time, other.time) > outageWindowMs && copy.revision <= other.revision;
+    return isOlder || (copy.isLeftBehind === true && other.isLeftBehind === false);
+  }
+  // A new cluster may be somebody's attempt to end this outage, however long the outage has lasted.
+  const isEstablished = other.uid === installedUid || gapMs(other.createdAt, other.time) > leftoverAgeMs;
+  return copy.uid !== installedUid && isEstablished && gapMs(copy.time, other.createdAt) > leftoverAgeMs;
+}
+
+/** Sorts the folder whose log has the later write first. That write may be acknowledged, but not yet known to be. */
+export function byLastWrite(a: DataCopy, b: DataCopy): number {
+  const [first, second] = [a, b].map(({ folder }) => folder?.log?.lastWrites.at(-1));
+  return (second?.term ?? 0) - (first?.term ?? 0) || (second?.index ?? 0) - (first?.index ?? 0);
 }
 
 /** The copies that no other copy supersedes, in groups with the same writes. The newest group, and its best copy, come first. */
-export function listStories(allCopies: readonly DataCopy[]): DataCopy[][] {
+function listStories(allCopies: readonly DataCopy[], installedUid: string | undefined): DataCopy[][] {
   const rank = ({ folder, uid }: DataCopy) =>
     [uid !== undefined, folder?.isInUse, folder?.isOriginal, folder !== undefined].map(Number).join('');
   const copies = allCopies.filter(mayBeCluster).sort((a, b) => b.time.localeCompare(a.time));
   const trustedCopies = copies.filter(({ isOpenToOthers }) => !isOpenToOthers);
-  const isSupersededBy = (copy: DataCopy, other: DataCopy) => {
-    if (
-      copy.isLeftBehind === true &&
-      other.isLeftBehind === false &&
-      other.folder !== undefined &&
-      other.uid === copy.uid
-    ) {
-      return true;
-    }
-    // A new cluster that ran in place of the old one doesn't age the old one's data, however long it runs.
-    const beganAt = other.uid === copy.uid ? other.time : (other.createdAt ?? '');
-    const isHistory = Date.parse(beganAt) - Date.parse(copy.time) > outageWindowMs && other.folder !== undefined;
-    const mayBeRolledBack = other.uid === copy.uid && copy.revision > other.revision && copy.folder !== undefined;
-    return contains(other, copy) ? !contains(copy, other) : isHistory && !mayBeRolledBack;
-  };
+  const isSupersededBy = (copy: DataCopy, other: DataCopy) =>
+    contains(other, copy) ? !contains(copy, other) : isHistory(copy, other, installedUid);
   const stories: DataCopy[][] = [];
   for (const copy of copies.filter((each) => !trustedCopies.some((other) => isSupersededBy(each, other)))) {
     const story = stories.find(([first = copy]) => contains(first, copy) && contains(copy, first));
@@ -87,7 +104,10 @@ export function listStories(allCopies: readonly DataCopy[]): DataCopy[][] {
     else story.push(copy);
   }
   return stories.map((story) =>
-    story.sort((a, b) => Number(a.isOpenToOthers) - Number(b.isOpenToOthers) || rank(b).localeCompare(rank(a))),
+    story.sort(
+      (a, b) =>
+        Number(a.isOpenToOthers) - Number(b.isOpenToOthers) || byLastWrite(a, b) || rank(b).localeCompare(rank(a)),
+    ),
   );
 }
 
@@ -97,7 +117,7 @@ export function listStories(allCopies: readonly DataCopy[]): DataCopy[][] {
  * @throws {Failure} `no-copy`; `copies-differ` if only the user can choose.
  */
 export function chooseCopies(copies: readonly DataCopy[], installedUid: string | undefined): DataCopy[] {
-  const [story = [], ...otherStories] = listStories(copies);
+  const [story = [], ...otherStories] = listStories(copies, installedUid);
   const [best] = story;
   if (best === undefined) throw noCopyRefusal();
   const isForeign = ({ uid = installedUid }: DataCopy) => installedUid !== undefined && uid !== installedUid;
@@ -156,7 +176,7 @@ export function lossesOf(
 ): string[] {
   const { copies, dataDirs, nowMs } = context;
   const { folder, time } = copy;
-  const otherStories = listStories(copies).flatMap(([other]) => other ?? []);
+  const otherStories = listStories(copies, copy.uid).flatMap(([other]) => other ?? []);
   // An emptied database is no cluster, but it shows that the cluster has gone on after this copy.
   const laterFolders = copies.filter((other) => !mayBeCluster(other) && other.revision > copy.revision);
   const losses = [...otherStories, ...laterFolders]
@@ -167,8 +187,9 @@ export function lossesOf(
     dataDirs.includes(candidate.ref) ||
     (candidate.folder?.isOriginal === true && nowMs - Date.parse(candidate.time) < outageWindowMs);
   // Without its log, as with a separate --wal-dir, a folder may lack the last writes.
-  if (folder?.lastEntry === undefined || !isMembersData(copy))
+  if (folder?.lastEntry === undefined || !isMembersData(copy)) {
     return [...losses, `every write after ${formatTime(time)}`];
+  }
   // Every acknowledged write is on a majority of the members, and so on at least one of any half of them.
   const voters = (folder.members ?? []).filter(({ id, learner }) => learner !== true && !folder.removed.includes(id));
   const hasWitness = (id: string) =>

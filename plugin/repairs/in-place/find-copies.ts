@@ -18,7 +18,7 @@ import { PrivateTempDirectory } from '../../snapshot-files/private-folder.ts';
 import { unpackSalvageFiles } from '../../snapshot-files/unpack-salvage-files.ts';
 import { loadDecryptionKeys } from '../../snapshot-source/identities.ts';
 import { saveHistory } from '../salvage/salvage.ts';
-import { copyOfFolder, type DataCopy, type FolderOnNode } from './copies.ts';
+import { byLastWrite, copyOfFolder, type DataCopy, type FolderOnNode } from './copies.ts';
 
 const searchTimeoutMs = 60_000;
 
@@ -65,8 +65,8 @@ export interface OpenedCopy {
   readonly copy: DataCopy;
   /** What `restore` takes. */
   readonly snapshot: string;
-  /** False if the copy is damaged, so that some objects are lost or uncertain. */
-  readonly isExact: boolean;
+  /** What the snapshot lacks, compared with the best of the equal copies. */
+  readonly losses: readonly string[];
 }
 
 /** Opens the first of these equal copies that isn't damaged, or else the first that can be salvaged. */
@@ -77,9 +77,9 @@ export async function openBestCopy(
 ): Promise<OpenedCopy> {
   const outcomes: (OpenedCopy | Failure)[] = [];
   for (const copy of copies) {
-    const outcome = await catchFailure(openCopy(copy, cluster, planningContext));
+    const outcome = await catchFailure(openCopy(copy, { best: copies[0] ?? copy, cluster }, planningContext));
     planningContext.signal.throwIfAborted();
-    if (!(outcome instanceof Failure) && outcome.isExact) return outcome;
+    if (!(outcome instanceof Failure) && !outcome.losses.includes(damageLoss)) return outcome;
     outcomes.push(outcome);
   }
   const best = outcomes.find((outcome) => !(outcome instanceof Failure)) ?? outcomes[0];
@@ -88,20 +88,30 @@ export async function openBestCopy(
   return best;
 }
 
-async function openCopy(copy: DataCopy, cluster: Cluster, planningContext: PlanningContext): Promise<OpenedCopy> {
+const damageLoss = 'the objects that are damaged in that copy';
+
+async function openCopy(
+  copy: DataCopy,
+  { best, cluster }: { readonly best: DataCopy; readonly cluster: Cluster },
+  planningContext: PlanningContext,
+): Promise<OpenedCopy> {
   const { folder } = copy;
-  if (folder === undefined) return { copy, snapshot: copy.ref, isExact: true };
+  if (folder === undefined) return { copy, snapshot: copy.ref, losses: [] };
   const { status, data } = cluster.nodeStates.find(({ node }) => node === folder.node) ?? {};
   // A member with a leader keeps writing to its files, if only to expire leases.
   if (folder.isInUse && data?.own?.folder === folder.folder && (status?.leader ?? '0') !== '0') {
     const saved = await catchFailure(saveHistory(folder.node, planningContext));
-    if (!(saved instanceof Failure)) return { copy, snapshot: saved.file, isExact: true };
+    if (!(saved instanceof Failure)) return { copy, snapshot: saved.file, losses: [] };
   }
   const { resources, progress, signal } = planningContext;
   const salvaged = await salvageFolder(folder, copy.ref, planningContext);
   const file = resources.use(await PrivateTempDirectory.create(0)).file(`${folder.node}.db`);
   await writeSalvagedSnapshot(salvaged, { file, replace: false, cluster: cluster.identity, progress, signal });
-  return { copy, snapshot: file, isExact: salvaged.report.isExact };
+  const losses = [
+    ...(salvaged.report.isExact ? [] : [damageLoss]),
+    ...(byLastWrite(best, copy) < 0 ? [`possibly the last writes in the log of ${best.ref}, which is damaged`] : []),
+  ];
+  return { copy, snapshot: file, losses };
 }
 
 /** The kubelet may restart etcd during the transfer, and each start may write to the files. */
@@ -124,7 +134,10 @@ async function salvageFolder(
   progress.wait(`reading ${title}`);
   for (let attempt = 1; ; attempt++) {
     const files = await catchFailure(unpackSalvageFiles({ bytes: { [Symbol.asyncIterator]: read }, title }, options));
-    if (!(files instanceof Failure)) return await salvageWithProgress(files, { ...planningContext, flags });
+    // Apply the whole log, as raft would if this member were elected.
+    if (!(files instanceof Failure)) {
+      return await salvageWithProgress({ ...files, hasNewestLog: true }, { ...planningContext, flags });
+    }
     if (attempt === maxAttempts || files.reason !== 'snapshot-changed') throw files;
   }
 }

@@ -8,35 +8,26 @@ import { AtRestEncryptionKeys } from '../../../core/data/keyspace/decrypt.ts';
 import { type Cluster, withStates } from '../../cluster/cluster.ts';
 import { dataFacts, inspect } from '../../cluster/inspect.ts';
 import type { ClusterConnection } from '../../connect/agent/connection.ts';
+import { stillDownAssumptions } from '../../operation/assumptions.ts';
 import { defineRepair, type Draft, type PlanningContext, type Propose } from '../../operation/propose.ts';
 import { combineRefusals, openOperationRefusals } from '../../safety/refusals.ts';
 import { connectToInspect } from '../drafts.ts';
 import { readClusterFromSnapshot } from '../rebuild/recorded-cluster.ts';
 import { readSuppliedFiles } from '../rebuild/without-bundle.ts';
-import { inspectAndPlan, openSnapshot, type RestoreRequest } from '../restore/restore.ts';
+import { inspectAndPlan, openSnapshot } from '../restore/restore.ts';
 import { chooseCopies, type DataCopy, lossesOf } from './copies.ts';
 import { findCopies, openBestCopy } from './find-copies.ts';
 import { pkiFolderOf } from './kubeadm-files.ts';
 import { dataDirOf, manifestPathOf } from './manifests.ts';
 import { configureNode } from './node-configuration.ts';
 import { configurationFile, planInPlace } from './plan-in-place.ts';
-import { assertKubeadmNodes, lossRefusal, otherSetupRefusals, silentNodeRefusal } from './refusals.ts';
+import { assertKubeadmNodes, assertLossesAccepted, otherSetupRefusals, silentNodeRefusal } from './refusals.ts';
 import { assertPeersConnect } from './rehearse.ts';
 import { fetchRemains } from './remains.ts';
+import type { InPlaceRequest } from './request.ts';
 import { sendConfiguration } from './send-configuration.ts';
 import { configurationLosses, renderInPlacePlan } from './show-plan.ts';
 import { findSurvivingKeys } from './surviving-keys.ts';
-
-export interface InPlaceRequest extends Pick<
-  RestoreRequest,
-  'store' | 'dead' | 'differentCluster' | 'identity' | 'allowUnsigned'
-> {
-  /** Default: the best copy. */
-  readonly snapshot?: string | undefined;
-  readonly pki?: string | undefined;
-  readonly supply?: readonly string[] | undefined;
-  readonly allowDataLoss?: boolean | undefined;
-}
 
 interface Survey {
   readonly connection: ClusterConnection;
@@ -117,7 +108,18 @@ async function rehearseCopy(request: InPlaceRequest, survey: Survey, planningCon
   const keys = await findSharedKeys(recorded.authority ?? '');
 
   // Write the configuration anew, and rehearse it.
-  const setup = { connection, recorded, allRemains, keys, isFromBackup, suppliedFiles, encryptionFile, snapshot };
+  const hasOtherCluster = copies.some((other) => (other.uid ?? uid) !== uid && other.time > copy.time);
+  const setup = {
+    connection,
+    recorded,
+    allRemains,
+    keys,
+    isFromBackup,
+    hasOtherCluster,
+    suppliedFiles,
+    encryptionFile,
+    snapshot,
+  };
   const configurations = await Promise.all(
     allRemains.map((remains, index) => configureNode({ ...setup, remains, withData: index === 0 }, planningContext)),
   );
@@ -128,7 +130,7 @@ async function rehearseCopy(request: InPlaceRequest, survey: Survey, planningCon
     enrolled: stateOf(state.node, cluster.nodeStates)?.enrolled,
   }));
   await assertPeersConnect(states, connection, signal);
-  return { copy, isExact: opened.isExact, keys, configurations, states, restoreRequest, restoreContext };
+  return { copy, salvageLosses: opened.losses, keys, configurations, states, restoreRequest, restoreContext };
 }
 
 async function draftInPlace(request: InPlaceRequest, survey: Survey, planningContext: PlanningContext): Promise<Draft> {
@@ -145,13 +147,11 @@ async function draftInPlace(request: InPlaceRequest, survey: Survey, planningCon
   );
   const dataLosses = [
     ...lossesOf(copy, { copies, dataDirs, nowMs: Date.now() }),
-    ...(rehearsed.isExact ? [] : ['the objects that are damaged in that copy']),
-    ...(isApiServerReady(cluster) ? ['every write from now until the control plane stops'] : []),
+    ...rehearsed.salvageLosses,
+    ...(mayAcceptWrites(cluster) ? ['every write from now until the control plane stops'] : []),
   ];
   const losses = [...dataLosses, ...configurationLosses(keys, configurations)];
-  if (losses.length > 0 && consent.isUnattended === true && request.allowDataLoss !== true) {
-    throw lossRefusal(losses, keys.keepsCa);
-  }
+  if (consent.isUnattended === true) assertLossesAccepted(losses, keys, request);
 
   // Plan a restore onto the nodes as they will be.
   const draftedNodes = withStates(cluster, states).nodes.map((node) => {
@@ -178,9 +178,11 @@ async function draftInPlace(request: InPlaceRequest, survey: Survey, planningCon
     document: { copy: copy.ref, copies: copies.map(({ ref }) => ref), newKeys: keys.generated, losses, warnings },
     losses,
     whyNothingIsLost: 'that copy has every write that the cluster acknowledged',
+    // If a member regains a leader, the cluster may come back by itself.
+    assumes: cluster.quorum === 'lost' ? stillDownAssumptions(cluster.nodeStates) : [],
     replan: undefined,
     reinspect: async () => {
-      if (isApiServerReady(cluster) || !isApiServerReady(await inspect(connection, ['details'], { signal }))) return;
+      if (mayAcceptWrites(cluster) || !mayAcceptWrites(await inspect(connection, ['details'], { signal }))) return;
       const next = advise`${nothingTouched}; see what is still wrong: $ kubectl etcd doctor`;
       throw refusalFailure({ reason: 'cluster-changed', what: 'an API server has come back meanwhile', next });
     },
@@ -198,6 +200,11 @@ function stateOf(name: string, states: readonly NodeState[]): NodeState | undefi
   return states.find(({ node }) => node === name);
 }
 
-function isApiServerReady({ nodes }: Cluster): boolean {
-  return nodes.some(({ details }) => details?.fencedBy === undefined && details?.apiServer?.state === 'ready');
+/** An API server that fails its readiness check still accepts writes, as long as etcd has a leader. */
+function mayAcceptWrites({ nodes }: Cluster): boolean {
+  const details = nodes.flatMap((node) => (node.details?.fencedBy === undefined ? (node.details ?? []) : []));
+  const hasLeader = details.some(({ member }) => member !== undefined && member.status.leader !== '0');
+  return details.some(
+    ({ apiServer }) => apiServer?.state === 'ready' || (hasLeader && apiServer?.state === 'not-ready'),
+  );
 }

@@ -13,6 +13,8 @@ export interface SharedKeys extends Pick<ClusterKeys, 'files' | 'generated'> {
   /** Whether the workers' and users' certificates, and the pods' tokens, stay valid. */
   readonly keepsCa: boolean;
   readonly keepsTokenKey: boolean;
+  /** Set if the CA is to be replaced, although there are signs that its key is only kept elsewhere. */
+  readonly caKeyMayExist: boolean;
 }
 
 interface KeyFolder {
@@ -65,6 +67,7 @@ export function chooseSharedKeys(
     origins: new Map([...chosenFolders].map(([name, { source }]) => [name, source])),
     keepsCa: isKept('ca'),
     keepsTokenKey: isKept('sa'),
+    caKeyMayExist: !isKept('ca') && folders.some(({ belongs }) => belongs),
   };
 }
 

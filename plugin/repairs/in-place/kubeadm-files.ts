@@ -11,7 +11,7 @@ import { type ClusterConnection, getNodeByName } from '../../connect/agent/conne
 import { issueKubeletClient } from '../rebuild/derive-files.ts';
 import type { ClusterInSnapshot } from '../rebuild/recorded-cluster.ts';
 import type { SharedKeys } from './keys.ts';
-import { isVolatile } from './manifests.ts';
+import { dataDirOf, isVolatile, manifestPathOf } from './manifests.ts';
 import { addressMovesOf, type Remains } from './remains.ts';
 
 export interface ClusterSetup {
@@ -71,8 +71,15 @@ export function kubeadmConfiguration(remains: Remains, setup: Omit<ClusterSetup,
   const addresses = remains.addresses.map((each) => each.address).filter(isMachineSpecific);
   addNames(['etcd', 'local', 'serverCertSANs'], [...namesIn('etcd/server.crt'), ...addresses]);
   addNames(['etcd', 'local', 'peerCertSANs'], [...namesIn('etcd/peer.crt'), ...addresses]);
+  // The data stays on the disk that it was on, whatever the stored configuration says.
   const dataDirPath = ['etcd', 'local', 'dataDir'];
-  if (isVolatile(String(document.getIn(dataDirPath)), remains)) document.setIn(dataDirPath, defaultDataDir);
+  const mirror = remains.mirrorPods.find(({ name }) => name === 'etcd')?.manifest;
+  const [worked, current] = [lastWorking, files].map((source) => source.get(manifestPathOf('etcd')));
+  const dataDirs = (isFromBackup ? [worked, current, mirror] : [worked, mirror, current]).map((text) =>
+    dataDirOf(String(text)),
+  );
+  const isLasting = (folder = '') => folder.startsWith('/') && !isVolatile(folder, remains);
+  document.setIn(dataDirPath, [...dataDirs, String(document.getIn(dataDirPath))].find(isLasting) ?? defaultDataDir);
 
   // Going back in time keeps today's address. The certificate tells a real address from a mistyped one.
   const server = URL.parse(/^ *server: *(\S+)/m.exec(String(files.get('/etc/kubernetes/admin.conf')))?.[1] ?? '');

@@ -53,10 +53,8 @@ export function kubeletSettings(
     return changes;
   }
   for (const path of statePaths) changes.set(path, undefined);
-  write(
-    configPath,
-    kubeletConfig(String(lastWorking.get(configPath) ?? cluster.storedConfig ?? ''), remains, cluster.pki),
-  );
+  const config = lastWorking.get(configPath) ?? (kubelet.acceptsConfig ? files.get(configPath) : undefined);
+  write(configPath, kubeletConfig(String(config ?? cluster.storedConfig ?? ''), remains, cluster.pki));
 
   const hasEarlierFlags = lastWorking.has(flagsPath);
   const flagFiles = new Map([...files, ...lastWorking].filter(([path]) => flagFilePattern.test(path)));

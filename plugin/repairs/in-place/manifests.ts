@@ -15,7 +15,7 @@ export interface Candidate {
   readonly manifest: string;
   /** The files that its flags name, except for those that kubeadm writes. */
   readonly files: FileContents;
-  /** The owner's flags that it lacks. */
+  /** The owner's flags that it lacks, or sets to another value. */
   readonly droppedFlags: readonly string[];
 }
 
@@ -29,6 +29,8 @@ export interface ManifestSources {
   readonly encryptionFile: string | undefined;
   /** Set if the mirror pods come from a backup, so that the current manifests may be newer. */
   readonly isFromBackup: boolean;
+  /** Set if another cluster has run on the nodes since, so that their files may be that cluster's. */
+  readonly hasOtherCluster: boolean;
 }
 
 const encryptionFlag = 'encryption-provider-config';
@@ -65,6 +67,7 @@ export function listCandidates(component: KubeadmComponent, sources: ManifestSou
   const needsEncryption = component === 'kube-apiserver' && encryptionFile !== undefined;
   const models = [
     { origin: 'from --supply', manifest: suppliedFiles.get(path)?.toString() },
+    ...(sources.hasOtherCluster ? fromMirror : []),
     { origin: 'as it last worked', manifest: lastWorking, preferredFiles: remains.lastWorking },
     ...(isFromBackup ? [...fromFile, ...fromMirror] : [...fromMirror, ...fromFile]),
     ...fromOthers,
@@ -73,9 +76,11 @@ export function listCandidates(component: KubeadmComponent, sources: ManifestSou
   const survivingFiles = new Map(
     [...allRemains, remains].flatMap(({ files, lastWorking: earlierFiles }) => [...earlierFiles, ...files]),
   );
-  const ownersFlags = findFlags(models.find(({ manifest }) => parseBundledPod(manifest) !== undefined)?.manifest ?? '');
+  const moves = addressMovesOf(allRemains);
+  const [ownersManifest = ''] = models.flatMap(({ manifest }) => (parseBundledPod(manifest) && manifest) ?? []);
+  const ownersFlags = findFlags(applyAddressMappings(ownersManifest, moves));
   const candidates = models.flatMap(({ origin, manifest: model, ...rest }): Candidate | [] => {
-    const manifest = applyAddressMappings(model ?? '', addressMovesOf(allRemains));
+    const manifest = applyAddressMappings(model ?? '', moves);
     const [container] = parseBundledPod(manifest)?.containers ?? [];
     const flags = findFlags(manifest);
     if (container === undefined || (needsEncryption && !flags.has(encryptionFlag))) return [];
@@ -90,7 +95,7 @@ export function listCandidates(component: KubeadmComponent, sources: ManifestSou
     const inputPaths = filesReadByPod(manifest, known).filter((input) => !kubeadmFiles.has(input));
     const files = new Map([...known].filter(([input]) => inputPaths.includes(input)));
     const droppedFlags = [...ownersFlags.keys()].filter(
-      (flag) => !flags.has(flag) && !membershipFlagPattern.test(flag),
+      (flag) => flags.get(flag) !== ownersFlags.get(flag) && flag !== 'data-dir' && !membershipFlagPattern.test(flag),
     );
     return { origin, manifest, files, droppedFlags };
   });
@@ -154,7 +159,7 @@ export function withSettingsOf(
   const nameOf = (argument: string) => argument.replace(/^--|=.*/gs, '');
   const isKubeadms = (argument: string) =>
     !argument.startsWith('--') ||
-    /=(?:\/|http)|^--(?:secure-port|name)=/.test(argument) ||
+    /^--(?!service-account-(?:issuer|key-file)=)[^=]*=(?:\/|http)|^--(?:secure-port|name)=/.test(argument) ||
     [node, address].some((host) => argument.endsWith(`=${host}`));
   const fixedArguments = container.command.filter(isKubeadms);
   const modelArguments = [...modelContainer.command, ...modelContainer.args].filter(
@@ -177,6 +182,16 @@ export function withSettingsOf(
   container.volumeMounts.push(...mounts);
   pod.spec.volumes.push(...modelPod.spec.volumes.filter(({ name }) => mounts.some((mount) => mount.name === name)));
   return formatPod(pod);
+}
+
+/** The EncryptionConfiguration that the node's API server is set to use, unlike any older copy that lies beside it. */
+export function encryptionFilesOf({ files, lastWorking, mirrorPods }: Remains): FileContents {
+  const path = manifestPathOf('kube-apiserver');
+  const manifests = [lastWorking.get(path), files.get(path), ...mirrorPods.map(({ manifest }) => manifest)].map(String);
+  const paths = manifests.map((text) =>
+    parseBundledPod(text)?.containers[0]?.hostPath(findFlags(text).get(encryptionFlag) ?? ''),
+  );
+  return new Map([...lastWorking, ...files].filter(([file]) => paths.includes(file)));
 }
 
 function withEncryption(base: string): string {

@@ -3,6 +3,7 @@ import { posix } from 'node:path';
 import { inPlaceApi } from '../../../core/api/routes/in-place.ts';
 import type { NodeState } from '../../../core/cluster/operation/messages.ts';
 import { kubeadmComponents } from '../../../core/base/protocol/in-place.ts';
+import type { StaticPod } from '../../../core/data/kubernetes/mirror-pods.ts';
 import { askAgent } from '../../connect/agent/ask-agents.ts';
 import { getNodeByName } from '../../connect/agent/connection.ts';
 import type { PlanningContext } from '../../operation/propose.ts';
@@ -16,7 +17,7 @@ import {
 } from './kubelet-files.ts';
 import { manifestPathOf } from './manifests.ts';
 import { type Components, filesOf, findWorkingComponents, manifestsOf, type RehearsalInput } from './rehearse.ts';
-import { addressMovesOf, type Remains } from './remains.ts';
+import { addressMovesOf, manifestFolder, type Remains } from './remains.ts';
 
 export interface NodeConfiguration {
   readonly remains: Remains;
@@ -45,11 +46,7 @@ export async function configureNode(
   const kubeletKubeconfig = String(files.get(kubeletKubeconfigPath));
   files.delete(kubeletKubeconfigPath);
   const oldManifests = [...remains.manifests.map(({ path }) => path), ...kubeadmComponents.map(manifestPathOf)];
-  // A node that has lost all its manifests has also lost those of a load balancer, such as kube-vip.
-  const hasManifests = [...remains.files.keys()].some(
-    (path) => posix.dirname(path) === posix.dirname(manifestPathOf('etcd')),
-  );
-  const lostPods = remains.mirrorPods.filter(({ name }) => !hasManifests && !(name in components));
+  const lostPods = findLostPods(remains, input.isFromBackup);
   const settings = { storedConfig: recorded.kubelet, moves: addressMovesOf(allRemains), pki: pkiFolderOf(recorded) };
   const allChanges: FileChanges = new Map([
     ...oldManifests.map((path) => [path, undefined] as const),
@@ -72,4 +69,21 @@ export async function configureNode(
   const agent = getNodeByName(connection, remains.node);
   const { state, data, existing } = await askAgent(connection, agent, { ...request, timeoutMs: 60_000 }, signal);
   return { remains, components, changes, existing, state: { ...state, data } };
+}
+
+/**
+ * The other static pods whose manifests are gone, such as a load balancer's. Only a kubelet can make a pod ready, so
+ * nobody can plant one. An old backup counts only if the node has lost all its manifests.
+ */
+export function findLostPods({ files, mirrorPods }: Remains, isFromBackup: boolean): StaticPod[] {
+  const manifests = [...files].flatMap(([path, bytes]) =>
+    posix.dirname(path) === manifestFolder && !posix.basename(path).startsWith('.') ? String(bytes) : [],
+  );
+  return mirrorPods.filter(
+    ({ name, manifest, wasReady }) =>
+      wasReady &&
+      /^ {2}namespace: kube-system$/m.test(manifest) &&
+      !kubeadmComponents.some((component) => component === name) &&
+      !manifests.some((text) => isFromBackup || text.includes(name)),
+  );
 }

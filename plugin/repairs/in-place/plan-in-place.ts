@@ -5,6 +5,7 @@ import type { NewConfiguration } from '../../../core/base/protocol/in-place.ts';
 import { allSteps, type Phase, type Plan, type Step } from '../../../core/cluster/operation/plan.ts';
 import { isEtcd } from '../../../core/cluster/operation/workload.ts';
 import { createPhase, mutatingPhaseOptions } from '../../operation/plan-parts.ts';
+import { withAddOnRestarts } from '../restart-add-ons.ts';
 import { planPublication, publishPhase } from '../restore/new-control-plane.ts';
 import { workloadsWithStashPaths } from '../restore/restorable-node.ts';
 import { fileOf } from './kubelet-files.ts';
@@ -68,7 +69,11 @@ export function planInPlace(input: InPlacePlanInput): Plan {
     );
     return [{ ...phase, steps }];
   });
-  return { ...restorePlan, title, phases: [...phases, ...publicationPhases(input, hasNewTokenKey)] };
+  const plan = { ...restorePlan, title, phases: [...phases, ...publicationPhases(input, hasNewTokenKey)] };
+  return withAddOnRestarts(
+    plan,
+    nodes.map(({ state }) => state),
+  );
 }
 
 function exchangeSteps(configuration: NodeConfiguration, { restorePlan, keepsDataDir }: InPlacePlanInput): Step[] {

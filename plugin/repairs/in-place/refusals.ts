@@ -6,9 +6,13 @@ import {
   offeredFlags,
   refusalFailure,
 } from '../../../core/base/errors/failure.ts';
+import { inLines } from '../../../core/base/errors/advice.ts';
 import type { NodeState } from '../../../core/cluster/operation/messages.ts';
 import type { ClusterInSnapshot } from '../rebuild/recorded-cluster.ts';
+import { toFlags } from '../repair.ts';
 import type { DataCopy } from './copies.ts';
+import type { SharedKeys } from './keys.ts';
+import type { InPlaceRequest } from './request.ts';
 
 export function silentNodeRefusal(node: string, failure: Failure): Failure {
   const overrule = { when: `if ${node} is powered off for good`, flags: ['--dead', node] };
@@ -63,13 +67,29 @@ function notKubeadmRefusal(why: string, node?: string): Failure {
   });
 }
 
-export function lossRefusal(losses: readonly string[], keepsCa: boolean): Failure {
-  const overrule = { when: 'if you accept that', flags: ['--allow-data-loss'] };
-  const keysAdvice = keepsCa ? '' : 'if you have a copy of /etc/kubernetes/pki, add --pki PATH\n';
-  return refusalFailure({
+/** For --yes. @throws {Failure} `would-lose-writes`, with the command that accepts the losses. */
+export function assertLossesAccepted(
+  losses: readonly string[],
+  keys: Pick<SharedKeys, 'keepsCa' | 'caKeyMayExist'>,
+  request: InPlaceRequest,
+): void {
+  const needsNewKeys = keys.caKeyMayExist && request.newKeys !== true;
+  if (losses.length === 0 || (request.allowDataLoss === true && !needsNewKeys)) return;
+  const flags = toFlags(request, 'snapshot', 'dead', 'differentCluster', 'pki', 'supply', 'identity');
+  const command = (...moreFlags: string[]) => advise`$ kubectl etcd rebuild ${['--in-place', ...flags, ...moreFlags]}`;
+  const keySteps = [
+    advise`if you have a copy of /etc/kubernetes/pki: ${command('--pki', 'PATH')}`,
+    ...(keys.caKeyMayExist ? [advise`if an encrypted backup has one: ${command('--identity', 'FILE')}`] : []),
+  ];
+  const acceptingFlags = ['--allow-data-loss', ...(keys.caKeyMayExist ? ['--new-keys'] : [])];
+  throw refusalFailure({
     reason: 'would-lose-writes',
     what: `the rehearsal has succeeded, but the rebuild would lose ${losses.join('; ')}`,
-    next: advise`${nothingTouched}\n${keysAdvice}${overrule.when}, add ${offeredFlags(overrule.flags)}`,
-    overrule,
+    why: keys.caKeyMayExist ? "the CA's key is not on the nodes, but may be kept elsewhere" : undefined,
+    next: inLines([
+      nothingTouched,
+      ...(keys.keepsCa ? [] : keySteps),
+      advise`to accept the loss: ${command(...acceptingFlags)}`,
+    ]),
   });
 }

@@ -13,6 +13,7 @@ import type { SharedKeys } from './keys.ts';
 import { manifestPathOf } from './manifests.ts';
 import type { NodeConfiguration } from './node-configuration.ts';
 import { asidePathOf } from './plan-in-place.ts';
+import { manifestFolder } from './remains.ts';
 
 export interface InPlacePreview {
   readonly plan: Plan;
@@ -69,7 +70,7 @@ export function renderInPlacePlan({
 }
 
 /** Names the flags that differ, but not their values, which may be secret. */
-function describeChanges({ remains, components }: NodeConfiguration): string[] {
+function describeChanges({ remains, components, changes }: NodeConfiguration): string[] {
   const { node, address, oldAddress, files, kubelet } = remains;
   const manifestChanges = kubeadmComponents.flatMap((component) => {
     const { manifest, origin } = components[component];
@@ -83,10 +84,18 @@ function describeChanges({ remains, components }: NodeConfiguration): string[] {
     const listed = [...names.slice(0, 5).map((name) => `--${name}`), ...(names.length > 5 ? ['more'] : [])];
     return `${component} changes in ${listed.join(', ')}; its new manifest is ${origin}`;
   });
+  const inputPaths = Object.values(components).flatMap((candidate) => [...candidate.files.keys()]);
+  const otherPaths = [...changes].flatMap(([path, content]) =>
+    content !== undefined && (inputPaths.includes(path) || path.startsWith(`${manifestFolder}/`)) ? path : [],
+  );
   return [
     ...(address === oldAddress ? [] : [`its address changes from ${oldAddress} to ${address}`]),
     ...manifestChanges,
-    ...(kubelet.works ? [] : ['the kubelet does not work, and gets new settings']),
+    ...(otherPaths.length === 0 ? [] : [`puts back ${otherPaths.join(', ')}`]),
+    ...(kubelet.works || kubelet.acceptsConfig ? [] : ['the kubelet rejects its config.yaml, and gets a new one']),
+    ...(kubelet.rejectedFlags.length === 0
+      ? []
+      : [`the kubelet loses the flags that it rejects: ${kubelet.rejectedFlags.join(', ')}`]),
   ].map((change) => `${node}: ${change}`);
 }
 

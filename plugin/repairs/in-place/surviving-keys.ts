@@ -11,6 +11,7 @@ import { readSavedFiles, type SavedFiles } from '../rebuild/saved-files.ts';
 import type { RestoreRequest } from '../restore/restore.ts';
 import { chooseEncryptionFile } from './encryption.ts';
 import { chooseSharedKeys, type SharedKeys } from './keys.ts';
+import { encryptionFilesOf } from './manifests.ts';
 import type { Remains } from './remains.ts';
 
 export interface KeySearch {
@@ -36,11 +37,13 @@ export async function findSurvivingKeys(search: KeySearch, planningContext: Plan
   const given = request.pki === undefined ? [] : [await readSavedFiles(request.pki, { identities, signal })];
   const sources = [
     ...[...given, { files: suppliedFiles }].map(({ files }) => ({ source: '', files })),
+    ...allRemains.map((remains) => ({ source: '', files: encryptionFilesOf(remains) })),
     ...allRemains.map(({ node, files }) => ({ source: `${node}:`, files, pki })),
     ...allRemains.map(({ node, lastWorking: files }) => ({ source: `the agent's copy of ${node}:`, files })),
     ...allRemains.map(({ node, keyCopies: files }) => ({ source: `${node}:`, files })),
   ];
-  const withBundles = once(async () => [...sources, ...(await readBundles(search, planningContext))]);
+  const bundles = once(() => readBundles(search, planningContext));
+  const withBundles = async () => [...sources, ...(await bundles()).saved];
   const facts = { ...snapshot.facts, file: await snapshot.localFile() };
   const fileOnNodes = await catchFailure(chooseEncryptionFile(facts, sources, signal));
   return {
@@ -48,7 +51,9 @@ export async function findSurvivingKeys(search: KeySearch, planningContext: Plan
       fileOnNodes instanceof Failure ? await chooseEncryptionFile(facts, await withBundles(), signal) : fileOnNodes,
     findSharedKeys: async (snapshotCaPem) => {
       const keys = chooseSharedKeys(sources, snapshotCaPem);
-      return keys.keepsCa && keys.keepsTokenKey ? keys : chooseSharedKeys(await withBundles(), snapshotCaPem);
+      if (keys.keepsCa && keys.keepsTokenKey) return keys;
+      const allKeys = chooseSharedKeys(await withBundles(), snapshotCaPem);
+      return { ...allKeys, caKeyMayExist: allKeys.caKeyMayExist || (!allKeys.keepsCa && (await bundles()).hasUnread) };
     },
   };
 }
@@ -57,7 +62,7 @@ export async function findSurvivingKeys(search: KeySearch, planningContext: Plan
 async function readBundles(
   { request, snapshot, pki }: KeySearch,
   planningContext: PlanningContext,
-): Promise<SavedFiles[]> {
+): Promise<{ readonly saved: readonly SavedFiles[]; readonly hasUnread: boolean }> {
   const { context, open, progress, access: flags = {} } = planningContext;
   progress.wait('looking for keys in the backups');
   const identities = await loadDecryptionKeys(request.identity, context);
@@ -68,13 +73,13 @@ async function readBundles(
     mayHave: () => true,
     pick: (files) => (files.has(`${pki}/ca.key`) ? files : undefined),
   });
-  for (const why of [...(own instanceof Failure ? [formatFailureSummary(own)] : []), ...stores.failures]) {
-    context.terminal.note(`warning: a backup may have the lost keys, but ${why}`);
-  }
-  return [
+  const failures = [...(own instanceof Failure ? [formatFailureSummary(own)] : []), ...stores.failures];
+  for (const why of failures) context.terminal.note(`warning: a backup may have the lost keys, but ${why}`);
+  const saved = [
     ...(own === undefined || own instanceof Failure
       ? []
       : [{ source: "the snapshot's recovery bundle, ", files: own }]),
     ...(newest === undefined ? [] : [{ source: `the recovery bundle of ${newest.backup}, `, files: newest.found }]),
   ];
+  return { saved, hasUnread: failures.length > 0 };
 }

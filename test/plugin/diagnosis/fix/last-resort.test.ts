@@ -33,7 +33,10 @@ test.each([
     'a machine neither answers nor is declared dead',
     inspected([broken, broken, silent], { ofNodes: ofNodes.slice(1) }),
   ],
-  ['the nodes have no kubelet', inspected([broken, broken, broken])],
+  [
+    'etcd is external',
+    inspected([{ ...broken, noEtcd: { ...noEtcd, reason: 'etcd-external' } }, broken, broken], { ofNodes }),
+  ],
 ])('there is no last resort if %s', async (_, cluster) => {
   expect(await findLastResort(resultOf(cluster), repairer)).toBeUndefined();
 });

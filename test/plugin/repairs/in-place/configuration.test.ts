@@ -4,6 +4,7 @@ import { stringify } from 'yaml';
 import { findFlags } from '../../../../core/base/files/settings.ts';
 import { kubeletSettings } from '../../../../plugin/repairs/in-place/kubelet-files.ts';
 import { listCandidates, manifestPathOf, type ManifestSources } from '../../../../plugin/repairs/in-place/manifests.ts';
+import { findLostPods } from '../../../../plugin/repairs/in-place/node-configuration.ts';
 import { chooseAddress, type Remains } from '../../../../plugin/repairs/in-place/remains.ts';
 
 function pod(name: string, flags: readonly string[], folders = ['/etc/kubernetes/pki']): string {
@@ -18,7 +19,14 @@ const filesOf = (files: Record<string, string>) =>
   new Map(Object.entries(files).map(([name, text]) => [name, Buffer.from(text)]));
 const mirror = (manifest: string, name = 'kube-apiserver') => [{ node: 'cp1', name, manifest, wasReady: true }];
 const standardFlags = { config: '/var/lib/kubelet/config.yaml', kubeconfig: '/etc/kubernetes/kubelet.conf' };
-const kubelet = { works: false, isActive: true, program: '/usr/bin/kubelet', flags: standardFlags, rejectedFlags: [] };
+const kubelet = {
+  works: false,
+  acceptsConfig: false,
+  isActive: true,
+  program: '/usr/bin/kubelet',
+  flags: standardFlags,
+  rejectedFlags: [],
+};
 
 function remainsWith(changes: Partial<Remains>): Remains {
   return {
@@ -62,6 +70,7 @@ function sourcesWith(changes: Partial<Remains>, more: Partial<ManifestSources> =
     suppliedFiles: new Map(),
     encryptionFile: undefined,
     isFromBackup: false,
+    hasOtherCluster: false,
     ...more,
   };
 }
@@ -122,6 +131,22 @@ describe('the manifests', () => {
   });
 });
 
+test('a lost static pod is put back only if it ran in kube-system', () => {
+  const addOn = (name: string, namespace: string, wasReady: boolean) => ({
+    node: 'cp1',
+    name,
+    manifest: stringify({ metadata: { name, namespace } }),
+    wasReady,
+  });
+  const mirrorPods = [
+    addOn('kube-vip', 'kube-system', true),
+    addOn('faked', 'kube-system', false),
+    addOn('shop', 'default', true),
+  ];
+  const files = filesOf({ '/etc/kubernetes/manifests/.kubelet-keep': '' });
+  expect(findLostPods(remainsWith({ files, mirrorPods }), true).map(({ name }) => name)).toEqual(['kube-vip']);
+});
+
 describe('the kubelet', () => {
   const cluster = { storedConfig: 'maxPods: 77\ncgroupDriver: cgroupfs\n', moves: [], pki: '/etc/kubernetes/pki' };
   const textOf = (changes: Partial<Remains>, file: string) => {
@@ -132,6 +157,13 @@ describe('the kubelet', () => {
   test('keeps its settings if it works', () => {
     const files = filesOf({ [standardFlags.config]: 'maxPods: 300\n' });
     expect(textOf({ files, kubelet: { ...kubelet, works: true } }, standardFlags.config)).toBe('maxPods: 300\n');
+  });
+
+  test('keeps them too if it is down for another reason', () => {
+    const files = filesOf({ [standardFlags.config]: 'maxPods: 300\n' });
+    expect(textOf({ files, kubelet: { ...kubelet, acceptsConfig: true } }, standardFlags.config)).toContain(
+      'maxPods: 300',
+    );
   });
 
   test("otherwise gets the cluster's settings, fitted to the machine", () => {

@@ -35,6 +35,14 @@ function folder(node: string, writes: number, changes: Partial<FolderOnNode> = {
     ...changes,
   });
 }
+const [committed, uncommitted] = [100, 101].map((index) => ({ term: 2, index }));
+const longerLog = {
+  from: 1,
+  lastWrites: uncommitted ? [uncommitted] : [],
+  lastCommittedWrite: committed,
+  writeCount: 101,
+};
+const startedEmpty = { from: 1, lastWrites: [], writeCount: 4, origin: 'empty' as const };
 const moved = { folder: '/var/lib/etcd.old/member' };
 const newCluster = { uid: 'new', clusterId: 'c2', createdAt: ago(0.5), writtenAt: ago(0) };
 const snapshot = (revision: number, hours: number, changes: Partial<DataCopy> = {}): DataCopy => ({
@@ -68,7 +76,7 @@ test.each<[string, DataCopy[], string]>([
   ],
   [
     'a moved folder, and not an etcd that started empty',
-    [folder('cp1', 5, { ...newCluster, uid: undefined }), folder('cp1', 100, moved)],
+    [folder('cp1', 5, { ...newCluster, uid: undefined, log: startedEmpty }), folder('cp1', 100, moved)],
     old,
   ],
   ['a snapshot if no folder is left', [snapshot(50, 5)], backup],
@@ -80,7 +88,22 @@ test.each<[string, DataCopy[], string]>([
     ],
     cp1,
   ],
-  ['the data, and not a snapshot from before an old restore by hand', [folder('cp1', 100), snapshot(900, 700)], cp1],
+  [
+    'nothing if a disk was set back, and booted days later',
+    [folder('cp1', 100), snapshot(900, 70)],
+    `copies-differ ${cp1} ${backup}`,
+  ],
+  [
+    'nothing if somebody ran kubeadm init days into the outage',
+    [folder('cp1', 300, newCluster), folder('cp1', 100, { ...moved, writtenAt: ago(70) })],
+    `copies-differ ${cp1} ${old}`,
+  ],
+  [
+    'the longer log, whose last write may be acknowledged',
+    [folder('cp1', 100), folder('cp2', 100, { log: longerLog, lastEntry: { term: 2, index: 101 } })],
+    `${cp2},${cp1}`,
+  ],
+  ['a folder whose UID is encrypted', [folder('cp1', 100, { uid: undefined }), snapshot(50, 5)], cp1],
   [
     'the data, and not what our own restore has left behind',
     [

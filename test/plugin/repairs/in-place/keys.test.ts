@@ -41,6 +41,11 @@ test("keeps the nodes' keys if they aren't the snapshot's, but never takes anoth
   expect(chooseSharedKeys([folder('cp1', theirs, {}, '/root/other')], snapshotCa).generated).toHaveLength(4);
 });
 
+test("suspects that a CA's key is kept elsewhere if only its certificate is on the nodes", () => {
+  expect(chooseSharedKeys([folder('cp1', ours, { 'ca.key': undefined })], snapshotCa).caKeyMayExist).toBe(true);
+  expect(chooseSharedKeys([], snapshotCa).caKeyMayExist).toBe(false);
+});
+
 test('extends an expired CA with the same key', () => {
   const laterMs = Date.now() + 11 * 365 * 86_400_000;
   const keys = chooseSharedKeys([folder('cp1', ours)], snapshotCa, laterMs);
