@@ -9,7 +9,7 @@ import { hostOf } from '../../base/network/url.ts';
 import { nodeCommand, restartKubeletCommand, withStartLimitReset } from '../../base/text/shell.ts';
 import { commonMarks, type NodeMarks } from '../../data/kubernetes/node.ts';
 import { mentionsAddress, moveHosts } from './address-moves.ts';
-import { labelsAndTaints, nodeRegistration, portableKubeletValue } from './node-registration.ts';
+import { generatedFlagPattern, labelsAndTaints, nodeRegistration, portableKubeletValue } from './node-registration.ts';
 
 const ipAddress = v.pipe(v.string(), v.ip());
 
@@ -121,7 +121,7 @@ export function joiningKubeletFlags(join: KubeadmJoin): { flags: Map<string, str
   const [flags, dropped] = [new Map<string, string>(), new Array<string>()];
   for (const [name, value] of Object.entries(join.template.kubeletFlags ?? {})) {
     // The kubelet's unit names the files that kubeadm writes.
-    if (/^(?:config|(?:bootstrap-)?kubeconfig)$/.test(name)) continue;
+    if (/^(?:config|(?:bootstrap-)?kubeconfig)$/.test(name) || generatedFlagPattern.test(name)) continue;
     const portableValue = value.includes('$') ? null : portableKubeletValue({ key: name.replaceAll('-', ''), value });
     const newValue = portableValue && moveToNewNode(name, portableValue, join);
     if (newValue !== null) flags.set(name, newValue);

@@ -10,7 +10,7 @@ export const labelsAndTaints = v.object({
 });
 
 /** The flags that kubeadm generates for each machine and version. */
-const generatedFlagPattern = /^(?:container-runtime(?:-endpoint)?|pod-infra-container-image|hostname-override)$/;
+export const generatedFlagPattern = /^(?:container-runtime(?:-endpoint)?|pod-infra-container-image|hostname-override)$/;
 
 /** The flags in the kubelet's environment files. A flag without a value is `true`, and the last occurrence wins. */
 export function parseKubeletFlags(text: string): Map<string, string> {

@@ -39,7 +39,7 @@ test.each([
   ],
   ['--tls-cert-file=/var/lib/kubelet/pki/own.crt', '', '--tls-cert-file=/var/lib/kubelet/pki/own.crt'],
   ['--max-pods=$PODS', '', '--max-pods=$PODS'],
-  ['--config=/var/lib/kubelet/config.yaml', '', ''],
+  ['--config=/var/lib/kubelet/config.yaml --hostname-override=cp2', '', ''],
 ])("the survivor's %s becomes '%s'", (text, expected, named) => {
   const { flags, dropped } = joiningKubeletFlags(joinWith(withFlags(`KUBELET_KUBEADM_ARGS="${text}"`)));
   expect([...flags].map(([name, value]) => `--${name}=${value}`).join(' ')).toBe(expected);
