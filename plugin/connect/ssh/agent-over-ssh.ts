@@ -1,7 +1,11 @@
 import type { Duplex } from 'node:stream';
 import type { AccessState } from '../../../core/cluster/access/messages.ts';
+import { isUnreachable } from '../../../core/api/coordination/agents.ts';
 import { accessApi } from '../../../core/api/routes/access.ts';
 import { SerialQueue } from '../../../core/base/async/serial-queue.ts';
+import { catchFailure, Failure } from '../../../core/base/errors/failure.ts';
+import { keepPolling, pollUntil } from '../../../core/base/time/poll.ts';
+import { scaledDelayMs } from '../../../core/base/time/time-scale.ts';
 import { AgentConnection } from '../agent/agent-connection.ts';
 import { RemoteSession, type AgentSession } from '../agent/agent-session.ts';
 import type { CommandContext } from '../context.ts';
@@ -11,6 +15,7 @@ export { SshLoginPool, type SshLogin } from './logins.ts';
 
 export const agentBinaryPath = '/var/lib/kubectl-etcd/program/current/kubectl-etcd-agent';
 const requestTimeoutMs = 20_000;
+const restartTimeoutMs = scaledDelayMs(20_000);
 const poolsByContext = new WeakMap<CommandContext, SshLoginPool>();
 const sessionsByShell = new WeakMap<SshLogin['root'], AgentConnectionOverSsh['shared']>();
 
@@ -75,6 +80,22 @@ export async function identifyAgent(
     connection.destroy();
     throw error;
   }
+}
+
+/**
+ * Like `identifyAgent`, for an agent that has answered before, and so may only be restarting. That happens soon after a
+ * join, when the agent's pod starts on the new Node.
+ */
+export async function identifyAgentAgain(
+  route: Parameters<typeof identifyAgent>[0],
+  signal: AbortSignal,
+): Promise<AgentConnectionOverSsh> {
+  return await pollUntil({ timeoutMs: restartTimeoutMs, intervalMs: 500, signal }, async (hasTimedOut) => {
+    const agent = await catchFailure(identifyAgent(route, signal));
+    if (!(agent instanceof Failure)) return agent;
+    if (hasTimedOut() || !(agent.reason === 'ssh-command-failed' || isUnreachable(agent))) throw agent;
+    return keepPolling;
+  });
 }
 
 function createSessionProvider(
