@@ -152,10 +152,10 @@ async function findAnsweringRuntime(root: HostFilesystem): Promise<string> {
   return configured;
 }
 
-/** The kubelet validates its configuration, and then gives up on the missing kubeconfig before it has changed anything. */
+/** The kubelet validates its configuration, and then gives up on a missing CA or kubeconfig before it has changed anything. */
 const configCheck = `folder=$(mktemp -d); trap 'rm -rf "$folder"' EXIT
 timeout 20 unshare --net "$1" --config /var/lib/kubelet/config.yaml --kubeconfig "$folder/absent" \\
-  --cert-dir "$folder" --root-dir "$folder" 2>&1 | grep -q 'absent: no such file'`;
+  --cert-dir "$folder" --root-dir "$folder" 2>&1 | grep -Eq 'absent: no such file|unable to load client CA'`;
 
 async function inspectKubelet(host: InPlaceHost): Promise<RemainsReply['kubelet']> {
   const { root, node, run } = host;

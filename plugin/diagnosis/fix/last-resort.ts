@@ -71,6 +71,9 @@ export async function withLastResort(diagnosis: DiagnosisResult, repairer: Repai
     if (finding !== first) return withAdvice(finding, steps);
     const isAdvised = steps.some(({ repair }) => repair?.kind === 'rebuild');
     const lastSteps = isAdvised ? [] : [steps.length === 0 ? step : withCondition(otherwise, step)];
-    return withAdvice({ ...first, remedies: [remedy] }, [...steps, ...lastSteps]);
+    return withAdvice({ ...first, remedies: [{ ...remedy, loses: 'only what its plan names' }] }, [
+      ...steps,
+      ...lastSteps,
+    ]);
   });
 }

@@ -10,7 +10,7 @@ import { filesReadByPod } from '../rebuild/unwritten-files.ts';
 import { addressMovesOf, manifestFolder, type Remains } from './remains.ts';
 
 export interface Candidate {
-  /** Completes "the manifest is …". */
+  /** Where its settings come from, such as `from cp2`. */
   readonly origin: string;
   readonly manifest: string;
   /** The files that its flags name, except for those that kubeadm writes. */
@@ -54,24 +54,24 @@ export function listCandidates(component: KubeadmComponent, sources: ManifestSou
   const settingsOf = (model: string | undefined) => model && withSettingsOf(model, base, remains);
   const readyMirror = mirror?.wasReady === true ? mirror.manifest : undefined;
   const fromMirror = [
-    { origin: 'as it ran, by its mirror pod', manifest: readyMirror },
-    { origin: "kubeadm's, with the settings of its mirror pod", manifest: settingsOf(mirror?.manifest) },
+    { origin: 'from the mirror pod', manifest: readyMirror },
+    { origin: 'from the mirror pod', manifest: settingsOf(mirror?.manifest) },
   ];
   const fromOthers = allRemains
     .filter((other) => other !== remains)
     .map((other) => ({
-      origin: `kubeadm's, with the settings of ${other.node}`,
+      origin: `from ${other.node}`,
       manifest: settingsOf(other.lastWorking.get(path)?.toString() ?? mirrorOf(other)?.manifest ?? currentOf(other)),
     }));
-  const fromFile = [{ origin: "kubeadm's, with the current settings", manifest: settingsOf(currentOf(remains)) }];
+  const fromFile = [{ origin: 'from the current file', manifest: settingsOf(currentOf(remains)) }];
   const needsEncryption = component === 'kube-apiserver' && encryptionFile !== undefined;
   const models = [
     { origin: 'from --supply', manifest: suppliedFiles.get(path)?.toString() },
     ...(sources.hasOtherCluster ? fromMirror : []),
-    { origin: 'as it last worked', manifest: lastWorking, preferredFiles: remains.lastWorking },
+    { origin: 'from the files that last worked', manifest: lastWorking, preferredFiles: remains.lastWorking },
     ...(isFromBackup ? [...fromFile, ...fromMirror] : [...fromMirror, ...fromFile]),
     ...fromOthers,
-    { origin: "kubeadm's", manifest: needsEncryption ? withEncryption(base) : base },
+    { origin: 'from kubeadm', manifest: needsEncryption ? withEncryption(base) : base },
   ];
   const survivingFiles = new Map(
     [...allRemains, remains].flatMap(({ files, lastWorking: earlierFiles }) => [...earlierFiles, ...files]),

@@ -43,12 +43,14 @@ export function renderInPlacePlan({
     ([origin, group]) => `${group.map(([name]) => keyTitles[name]).join(', ')}: kept, from ${origin}`,
   );
   const newKeys = keys.generated.map((name) => keyTitles[name]).join(', ');
+  const changes = nodes.flatMap((each) => describeChanges(each).map((change) => ({ node: each.remains.node, change })));
+  const nodesByChange = Map.groupBy(changes, ({ change }) => change);
   const summary = [
     `Rebuild the control plane of ${plan.cluster.name} in place, on ${plan.nodes.join(', ')}`,
     `  data: ${copy.ref} (${describeCopy(copy)})${copyCount > 1 ? `, of ${copyCount} copies` : ''}`,
     ...[...keptKeys, ...(newKeys === '' ? [] : [`${newKeys}: lost, and made anew`])].map((line) => `  ${line}`),
     '  all other certificates and kubeconfigs on these nodes are issued anew',
-    ...nodes.flatMap(describeChanges).map((line) => `  ${line}`),
+    ...[...nodesByChange].map(([change, group]) => `  ${group.map(({ node }) => node).join(', ')}: ${change}`),
     ...(plan.leftOut === undefined ? [] : [`  ${describeLeftOut(plan.leftOut)}`]),
     '  rehearsed: a scratch control plane has served this data with the new configuration',
     '',
@@ -71,32 +73,35 @@ export function renderInPlacePlan({
 
 /** Names the flags that differ, but not their values, which may be secret. */
 function describeChanges({ remains, components, changes }: NodeConfiguration): string[] {
-  const { node, address, oldAddress, files, kubelet } = remains;
+  const { address, oldAddress, files, kubelet } = remains;
   const manifestChanges = kubeadmComponents.flatMap((component) => {
     const { manifest, origin } = components[component];
     const oldManifest = files.get(manifestPathOf(component))?.toString();
-    if (oldManifest === undefined) return `${component} has no manifest; the new one is ${origin}`;
+    if (oldManifest === undefined) return [];
     const [oldFlags, flags] = [findFlags(oldManifest), findFlags(manifest)];
     const names = [...new Set([...oldFlags.keys(), ...flags.keys()])].filter(
       (name) => oldFlags.get(name) !== flags.get(name) && !name.startsWith('initial-cluster'),
     );
     if (names.length === 0) return [];
     const listed = [...names.slice(0, 5).map((name) => `--${name}`), ...(names.length > 5 ? ['more'] : [])];
-    return `${component} changes in ${listed.join(', ')}; its new manifest is ${origin}`;
+    return `${component} changes in ${listed.join(', ')}; taken ${origin}`;
   });
+  const lostComponents = kubeadmComponents.filter((component) => !files.has(manifestPathOf(component)));
+  const origins = new Set(lostComponents.map((component) => components[component].origin));
   const inputPaths = Object.values(components).flatMap((candidate) => [...candidate.files.keys()]);
   const otherPaths = [...changes].flatMap(([path, content]) =>
     content !== undefined && (inputPaths.includes(path) || path.startsWith(`${manifestFolder}/`)) ? path : [],
   );
   return [
     ...(address === oldAddress ? [] : [`its address changes from ${oldAddress} to ${address}`]),
+    ...(origins.size === 0 ? [] : [`${lostComponents.join(', ')}: no manifest; taken ${[...origins].join(', or ')}`]),
     ...manifestChanges,
     ...(otherPaths.length === 0 ? [] : [`puts back ${otherPaths.join(', ')}`]),
     ...(kubelet.works || kubelet.acceptsConfig ? [] : ['the kubelet rejects its config.yaml, and gets a new one']),
     ...(kubelet.rejectedFlags.length === 0
       ? []
       : [`the kubelet loses the flags that it rejects: ${kubelet.rejectedFlags.join(', ')}`]),
-  ].map((change) => `${node}: ${change}`);
+  ];
 }
 
 /** What the cluster loses besides data, as phrases that follow "Loses:". */
