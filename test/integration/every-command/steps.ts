@@ -176,6 +176,9 @@ const operations: readonly Step[] = [
   ['readdress --ssh 127.0.0.1:{closedPort} --dry-run', 1, /cannot reach .* by SSH/],
   ['recover --dry-run', 5, /quorum is not lost/],
   ['rebuild --snapshot now.db --ssh 127.0.0.1:{closedPort} --dry-run', 5, /no recovery bundle/],
+  ['rebuild --in-place --dry-run', 5, /needs kubeadm's control plane/],
+  ['rebuild --in-place --rehearse', 2, /always rehearses/],
+  ['rebuild --dead n1', 2, /--dead needs --in-place/],
   ['restore now.db', 5, noTerminal],
   ['restore now.db -o json', 5, /"outcome": "refused"/],
   [`restore now.db ${yes}`, 0, /Restored/],
@@ -229,6 +232,8 @@ export const onlyLoaded: Readonly<Record<string, string>> = {
   'plugin/diagnosis/quick-look.ts':
     'is imported lazily only by a status that sees a fault; test/integration/split-off.test.ts covers it',
   'plugin/cluster/inspect.ts': 'is imported lazily only by a status that no member answers',
+  'plugin/repairs/in-place/in-place.ts': 'is imported lazily only by doctor; test/e2e/last-resort.test.ts covers it',
+  'agent/in-place/scratch-control-plane.ts': 'needs a kubeadm node; test/e2e/last-resort.test.ts covers it',
   'agent/backup/open/relay.ts': 'needs a kube-apiserver; test/integration/snapshot-open.test.ts covers it',
   'plugin/connect/agent/exec-stream.ts': 'needs agents in pods; test/e2e/restore.test.ts covers it',
   'core/cluster/access/certificates.ts':
