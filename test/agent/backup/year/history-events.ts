@@ -248,7 +248,11 @@ function restore(world: World, chance: Chance, { name, content }: Backup): Event
 
 async function rebuild(world: World, chance: Chance, cluster: ScheduledAgents, backup: Backup): Promise<void> {
   const before = world.ledger.historyOf(world.production);
-  world.ledger.beginHistory(cluster, before.slice(0, before.indexOf(backup) + 1));
+  // With their port closed, the agents may not have heard of each other's backups. Those aren't inherited.
+  const { ancestors = {} } = backup.manifest.lineage ?? {};
+  const isInherited = ({ wasPortClosed, manifest: { lineage } }: Backup) =>
+    !wasPortClosed || (lineage?.number ?? 0) <= (ancestors[lineage?.writer ?? ''] ?? 0);
+  world.ledger.beginHistory(cluster, before.slice(0, before.indexOf(backup) + 1).filter(isInherited));
   world.ledger.onDecision(cluster);
   world.ledger.explain(cluster, world.ledger.backups);
   const history = JSON.stringify(historyAfterRebuild(backup.manifest.lineage, new Date()));

@@ -17,6 +17,8 @@ export interface Backup {
   readonly writer: ScheduledAgents;
   /** Identifies the CA that signed it. */
   readonly installedMs: number;
+  /** Whether the other agents couldn't be told of it. */
+  readonly wasPortClosed: boolean;
   /** The agent that took it, and how far its clock was ahead. */
   readonly by: Pick<Machine, 'agent' | 'aheadMs'>;
   /** The writer's history before this backup. */
@@ -81,6 +83,7 @@ export class Ledger {
       content,
       writer,
       installedMs: writer.installedMs,
+      wasPortClosed: writer.isPortClosed,
       ancestors: this.historyOf(writer),
       settings: writer.settings,
       by: { agent, aheadMs },
