@@ -113,6 +113,17 @@ export async function isEmptyMachine(machine: Machine): Promise<boolean> {
   const whyNoEtcd = await catchFailure(machine.etcd.find());
   if (!(whyNoEtcd instanceof Failure)) return false;
   const reset = await findReset(machine);
-  if (reset !== undefined) return reset.putBack?.data !== true;
+  if (reset !== undefined) return reset.putBack?.data !== true && !(await hasDataElsewhere(machine.root));
   return (await findBareMachine(whyNoEtcd, machine.root)) !== undefined;
+}
+
+/** Looks for a member's data in the folders that are named after etcd, such as one on a disk that was kept. */
+async function hasDataElsewhere(root: HostFilesystem): Promise<boolean> {
+  for (const parent of parentFolders) {
+    for (const name of (await root.namesIn(parent)) ?? []) {
+      if (etcdNamePattern.test(name) && (await hasMemberFolder(await root.localPath(posix.join(parent, name)))))
+        return true;
+    }
+  }
+  return false;
 }

@@ -91,7 +91,8 @@ export class BundleSearch {
     const candidates = sortByHistory(backups).map(({ entry }) => entry);
     const search = new BundleSearch(candidates, identities, signal);
     for (const [index, catalog] of catalogs.entries()) {
-      if (catalog instanceof Failure) search.#recordFailure(`store ${stores[index]?.title}`, catalog);
+      const failures = catalog instanceof Failure ? [catalog] : catalog.failuresByNode.values();
+      for (const failure of failures) search.#recordFailure(`store ${stores[index]?.title}`, failure);
     }
     return search;
   }
@@ -101,7 +102,10 @@ export class BundleSearch {
     let openedCount = 0;
     for (const candidate of this.#candidates) {
       if (!mayHave(candidate.bundle)) continue;
-      if ((openedCount += 1) > maxBundlesOpened) break;
+      if ((openedCount += 1) > maxBundlesOpened) {
+        this.failures.push(`only the newest ${maxBundlesOpened} recovery bundles were searched`);
+        break;
+      }
       const machines = await catchFailure(this.#readMachines(candidate));
       this.#signal.throwIfAborted();
       if (machines instanceof Failure) this.#recordFailure(`the recovery bundle of ${candidate.name}`, machines);

@@ -122,7 +122,10 @@ function findControlPlaneGaps(cluster: Cluster, leaders: readonly Leader[]): Gap
   });
   const leaderGaps = leaderRoles.flatMap((role): Gap[] => {
     const leases = leaders.filter((leader) => leader.role === role);
-    const isRunning = components.some((component) => component.role === role && isComponentUp(component));
+    // A controller whose container we can't see is judged by its lease alone.
+    const isRunning = nodes.some(({ controlPlane }) =>
+      controlPlane?.components.some((each) => each.role === role && (each.state === 'unknown' || isComponentUp(each))),
+    );
     if (!isRunning || leases.length === 0 || leases.some(({ state }) => state !== 'expired')) return [];
     const text = `${componentDisplayName({ name: role, role })} has no leader`;
     return [{ kind: 'leader', text, nodes: [], role, mayClose: true }];

@@ -176,9 +176,10 @@ function describeWait({ kind, role, nodes }: Gap): string {
     : 'waiting for the control plane';
 }
 
-/** Whether the plan has restarted the component, or the API server or etcd without which a controller exits. */
+/** Whether the plan has set up or restarted the component, or the API server or etcd without which a controller exits. */
 function wasDisturbedBy(plan: Plan, { kind, role, nodes, mayClose }: Gap): boolean {
   if (kind !== 'component' && kind !== 'leader') return false;
+  if (allSteps(plan).some(({ node, does }) => does.kind === 'kubeadm-join' && nodes.includes(node))) return true;
   return allSteps(plan).some(
     ({ node, does }) =>
       does.kind === 'start' &&

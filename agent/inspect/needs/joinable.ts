@@ -36,7 +36,7 @@ export async function checkMachineIsEmpty(
       reason: 'machine-not-ready',
       what: `the machine is not empty, and may belong to a cluster: it has ${leftovers.join(', ')}`,
       node,
-      next: advise`${nothingTouched}; ${{ when: 'if it is the right machine', ...emptyMachineStep(node) }}`,
+      next: advise`${nothingTouched}; ${{ when: 'if it is the right machine', ...emptyMachineStep(node, dataDir) }}`,
     }),
   ];
 }

@@ -27,7 +27,7 @@ export const fenceNodesStep: StepDriver<'fence'> = {
     const activeRecords = fences
       .all()
       .filter((record) => record.operation === operation)
-      .filter(({ lifted }) => lifted === undefined || lifted.isReplaced === true);
+      .filter(({ lifted }) => lifted === undefined);
     await fences.put(
       activeRecords.map((record) => ({ ...record, lifted: liftRecord })),
       signal,

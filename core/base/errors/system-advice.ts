@@ -78,15 +78,15 @@ export function connectionAdvice(cause: ConnectionCause | undefined, server: str
  * Empties a kubeadm node without losing anything. A plain reset deletes etcd's data and the CAs' keys, and we can't know
  * that other copies will still exist when the user types it. The skipped phase is the one that deletes the data.
  */
-const emptyMachineCommand = [
-  'old=$(mktemp -d /var/lib/before-reset.XXXX)',
-  'mkdir -p /etc/kubernetes',
-  'cp -a /etc/kubernetes $old',
-  'kubeadm reset --skip-phases=remove-etcd-member',
-  '{ test ! -e /var/lib/etcd/member || mv /var/lib/etcd/member $old; }',
-].join(' && ');
-
-export function emptyMachineStep(node: string): AdviceStep {
+export function emptyMachineStep(node: string, dataDir = '/var/lib/etcd'): AdviceStep {
   const note = "save etcd's data and the keys in /var/lib/before-reset.*, and empty the machine";
-  return { on: node, note, run: emptyMachineCommand };
+  const commands = [
+    'old=$(mktemp -d /var/lib/before-reset.XXXX)',
+    'mkdir -p /etc/kubernetes',
+    // Follow symlinks, as the reset does.
+    'cp -aL /etc/kubernetes $old',
+    'kubeadm reset --skip-phases=remove-etcd-member',
+    quotedCommand`{ test ! -e ${`${dataDir}/member`} || mv ${`${dataDir}/member`} $old; }`,
+  ];
+  return { on: node, note, run: commands.join(' && ') };
 }

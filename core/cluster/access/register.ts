@@ -88,14 +88,12 @@ const fenceRecord = v.object({
   operation: shortText,
   at: isoTimeString,
   by: shortText,
-  lifted: v.optional(
-    v.object({
-      at: isoTimeString,
-      by: shortText,
-      /** A machine without the old data has taken the node's name. The fence still holds on the old machine. */
-      isReplaced: v.optional(v.literal(true)),
-    }),
-  ),
+  lifted: v.optional(v.object({ at: isoTimeString, by: shortText })),
+  /**
+   * When a machine without the old data took the node's name. The fence still holds on the old machine, even if its
+   * agent is of an earlier release, and ignores this field.
+   */
+  replacedAt: v.optional(isoTimeString),
 });
 export type FenceRecord = v.InferOutput<typeof fenceRecord>;
 
@@ -351,7 +349,7 @@ export function upsertStoreOrSchedule(
 
 /** The fences that have not been lifted. */
 export function activeFences({ fences = [] }: Pick<AgentRegistry, 'fences'>): FenceRecord[] {
-  return fences.filter((fence) => fence.lifted === undefined);
+  return fences.filter((fence) => fence.lifted === undefined && fence.replacedAt === undefined);
 }
 
 /**
@@ -366,8 +364,7 @@ export function fencesOfNode(registry: Pick<AgentRegistry, 'fences'>, node: stri
 
 /** Lifts the node's fences for a machine that has its name, but not its old data. Returns the records to merge. */
 export function fencesOfReplacedNode(registry: Pick<AgentRegistry, 'fences'>, node: string, at: Date): FenceRecord[] {
-  const lifted = { at: at.toISOString(), by: 'a machine without the old data', isReplaced: true } as const;
-  return fencesOfNode(registry, node).map((fence) => ({ ...fence, lifted }));
+  return fencesOfNode(registry, node).map((fence) => ({ ...fence, replacedAt: at.toISOString() }));
 }
 
 /**
@@ -378,8 +375,8 @@ export function fencesOfReplacedNode(registry: Pick<AgentRegistry, 'fences'>, no
 export function keepingOwnFences(other: AgentRegistry, node: string): AgentRegistry {
   if (other.fences === undefined) return other;
   const fences = other.fences.map((record) => {
-    const { lifted, ...fence } = record;
-    return fence.node === node && lifted?.isReplaced === true ? fence : record;
+    const { replacedAt, ...fence } = record;
+    return fence.node === node && fence.lifted === undefined && replacedAt !== undefined ? fence : record;
   });
   return { ...other, fences };
 }
@@ -421,7 +418,7 @@ export function fenceKey({ node, operation }: Pick<FenceRecord, 'node' | 'operat
 
 /** Merges two records of the same fence. The record that holds on fewer machines wins. */
 function pickLifted(a: FenceRecord, b: FenceRecord): FenceRecord {
-  const rankOf = ({ lifted }: FenceRecord) => (lifted === undefined ? 0 : 2 - Number(lifted.isReplaced === true));
+  const rankOf = ({ lifted, replacedAt }: FenceRecord) => (lifted === undefined ? Number(replacedAt !== undefined) : 2);
   if (rankOf(a) === rankOf(b)) return breakTie(a, b);
   return rankOf(a) > rankOf(b) ? a : b;
 }

@@ -90,7 +90,7 @@ export function catchUpSeconds({ member }: KubeadmJoin): number {
 
 /** The address among `own` that is most like another machine's, and so is probably on the same network. */
 export function mostSimilarAddress(own: readonly string[], other: string): string | undefined {
-  const likeness = (address: string) => address.split('').findIndex((letter, index) => letter !== other[index]);
+  const likeness = (address: string) => `${address} `.split('').findIndex((letter, index) => letter !== other[index]);
   return own.toSorted((a, b) => likeness(b) - likeness(a))[0];
 }
 

@@ -122,6 +122,7 @@ const harmlessDeletions: Readonly<Record<string, string>> = {
   'plugin/distributions/k0s.ts: k0s reset': 'runs only if the data has been copied',
   'agent/operation/fence-enforcer.ts: rm /etc/systemd/system/VALUE.d/99-kubectl-etcd-stopped.conf && systemctl daemon-reload && systemctl start VALUE':
     'our own drop-in',
+  'agent/in-place/remains.ts: rm -rf "$folder"\' EXIT': 'the temporary folder of a check',
   'core/base/protocol/defrag-leftovers.ts: rm VALUE': "an unfinished copy beside etcd's database",
   'core/cluster/operation/kubeadm-join.ts: rm -r VALUE': "the join's token and configuration",
   'core/cluster/operation/kubeadm-join.ts: rm VALUE': 'a kubeconfig',

@@ -72,10 +72,8 @@ const registers: fc.Arbitrary<AgentRegistry> = fc
           operation: fc.constantFrom('r-2345', 'r-2346'),
           at: day,
           by: fc.constantFrom('anna', 'ben'),
-          lifted: fc.record(
-            { at: day, by: fc.constant('ben'), isReplaced: fc.constant(true as const) },
-            { requiredKeys: ['at', 'by'] },
-          ),
+          lifted: fc.record({ at: day, by: fc.constant('ben') }),
+          replacedAt: day,
         },
         { requiredKeys: ['node', 'operation', 'at', 'by'] },
       ),

@@ -89,3 +89,9 @@ test.each<[string, Partial<PublicationReport>, object]>([
   const publication = { ...report, ...change, sshTargets: [] };
   expect({ found: formerControlPlaneRule({ ...inspected(), publication }) }).toMatchObject({ found: expected });
 });
+
+test("doesn't take a dead node's address for the cluster's, if admin.conf bypasses a load balancer", () => {
+  const survivors = nodesWith(['https://10.0.0.77:6443'], ['10.0.0.99']);
+  const deadNode = { name: 'cp9', addresses: ['10.0.0.77'] };
+  expect(chooseAddressChange(oldServer, survivors, undefined, [deadNode])).toBeUndefined();
+});
