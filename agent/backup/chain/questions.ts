@@ -115,7 +115,9 @@ export function reviewStore(backups: readonly SurveyedBackup[], context: ReviewC
     if (ours !== undefined) {
       const { adoption, grace } = historyAfterAdoption(group, ownBackups, context);
       offers.set(ours, mergeHistories(adoption, grace));
-      if (inheritsAdoption(head, ours, context)) settled.push(adoption);
+      // If an earlier release has asked again, the owner may count on these backups to stay.
+      const wasAsked = context.previousQuestions.some((question) => question.intended === intended);
+      if (inheritsAdoption(head, ours, context)) settled.push(wasAsked ? mergeHistories(adoption, grace) : adoption);
     }
     if (isAnswered(history, intended)) {
       // A rebuild inherits only an answer's ID, and earlier releases recorded nothing else.

@@ -124,7 +124,10 @@ function findClaimsOfCopies<Entry extends CatalogSnapshot>(
   }
   const whyNeeded = (backup: Entry) => {
     if (unexplained[0] !== undefined) return `nothing is deleted while ${unexplained[0].name} is unexplained`;
-    if (leftBehind !== undefined && backup.manifest.lineage?.rebuiltAt !== rebuiltAt) {
+    const { lineage, time } = backup.manifest;
+    const isFromBefore =
+      lineage === undefined ? Date.parse(time) < Date.parse(rebuiltAt ?? '') : lineage.rebuiltAt !== rebuiltAt;
+    if (leftBehind !== undefined && isFromBefore) {
       return `it is from before a rebuild, and nobody has said what becomes of ${leftBehind.name}`;
     }
     const dependent = dependents.get(backup);

@@ -68,7 +68,7 @@ export async function withLastResort(diagnosis: DiagnosisResult, repairer: Repai
     const steps = finding.advice.filter(
       ({ run = '' }) => !/stored-kube(?:adm|let)\.yaml|^kubeadm init phase/.test(run),
     );
-    if (finding !== first) return withAdvice(finding, steps);
+    if (finding !== first) return steps.length === finding.advice.length ? finding : withAdvice(finding, [step]);
     const isAdvised = steps.some(({ repair }) => repair?.kind === 'rebuild');
     const lastSteps = isAdvised ? [] : [steps.length === 0 ? step : withCondition(otherwise, step)];
     return withAdvice({ ...first, remedies: [{ ...remedy, loses: 'only what its plan names' }] }, [

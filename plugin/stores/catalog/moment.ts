@@ -38,7 +38,7 @@ export function snapshotAtMoment(catalog: Catalog, moment: RequestedMoment, opti
       cuts.has(manifest) ||
       ('timeMs' in moment
         ? snapshotTimestampMs(manifest, modifiedAt) <= moment.timeMs
-        : manifest.revision <= moment.revision),
+        : manifest.revision === moment.revision || (cuts.size === 0 && manifest.revision < moment.revision)),
   );
   if ('revision' in moment && candidates.length === 0 && backups.length > 0) {
     throw revisionTooOldFailure(moment.revision, backups);
@@ -64,13 +64,17 @@ export function createMomentFoundPredicate(
   moment: RequestedMoment,
   options: LatestOptions,
 ): (entries: Catalog['entries']) => boolean {
+  // Revisions aren't in the order of the listing, because a restore by another tool may lower them.
+  if ('revision' in moment) return () => false;
   // Look a little further back: a full backup that began just before the moment may hold writes from after it.
-  if ('timeMs' in moment) return createLatestFoundPredicate({ ...options, beforeMs: moment.timeMs - 60_000 });
-  const isFound = createLatestFoundPredicate({ ...options, beforeMs: Number.MAX_SAFE_INTEGER });
-  return (entries) => {
-    const entry = entries.at(-1)?.entry;
-    return entry?.kind === 'snapshot' && entry.manifest.revision <= moment.revision && isFound(entries);
+  const isFound = createLatestFoundPredicate({ ...options, beforeMs: moment.timeMs - 60_000 });
+  // That backup may be a manual one, which says nothing about the chain that holds the moment.
+  const hasItsChain = ({ store, entry }: Catalog['entries'][number], entries: Catalog['entries']) => {
+    const cut = entry.kind === 'snapshot' ? cutAt(entry.manifest, moment) : undefined;
+    if (entry.kind !== 'snapshot' || cut === undefined) return true;
+    return !('why' in createBackupChainLookup(entries)({ ...entry, store }, cut.revision));
   };
+  return (entries) => isFound(entries) && entries.every((entry) => hasItsChain(entry, entries));
 }
 
 /**

@@ -13,7 +13,7 @@ export interface RestorableTimes {
   readonly cluster: { readonly name: string; readonly uid: string | null };
   /** The newest backup, which tells a cluster from its copies. */
   readonly newest: string;
-  /** Every second of a range can be restored. If `from` equals `to`, the range is a single state. */
+  /** Every second of a range can be restored, but for gaps of up to ten seconds. If `from` equals `to`, the range is a single state. */
   readonly ranges: readonly { readonly from: string; readonly to: string }[];
   readonly restores: readonly RestoreEvent[];
 }

@@ -114,3 +114,11 @@ test.each([
 ])('a rebuild from %s looks for its recovery bundle in the same store', (snapshotRef, expected) => {
   expect(bundleRefFor(snapshotRef, undefined, false)).toBe(expected);
 });
+
+test('the listing goes on to the base of the increment, past the backups of other chains', async () => {
+  const { schedule, ...manualManifest } = noon.manifest;
+  const manual = { ...noon, manifest: manualManifest };
+  expect(schedule).toBeDefined();
+  expect(await resolve(at('00:09:00'), [night, one, manual, two])).toBe('night one two until 90');
+  expect(await resolve('latest@r55', [night, one, noon, two, gappy])).toBe('night one two until 55');
+});

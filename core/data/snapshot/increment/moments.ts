@@ -38,7 +38,7 @@ function storedRevision(revision: number): number {
   return revision === 1 ? 0 : revision;
 }
 
-/** Every second in the range can be restored. If both times are equal, the range is a single state. */
+/** Every second in the range can be restored, except in gaps up to `maxUnconfirmedMs`. If both times are equal, the range is a single state. */
 export interface RestorableRange {
   readonly fromMs: number;
   readonly toMs: number;
