@@ -50,7 +50,7 @@ async function setUp(
   await terminal.flush();
   stdout.end();
   stderr.end();
-  return { exit, said: (await text(stdout)) + (await text(stderr)) };
+  return { exit: terminal.exitCodeAfterDoubts(exit), said: (await text(stdout)) + (await text(stderr)) };
 }
 const plugin = (...argv: string[]) =>
   runPlugin(argv, { environment: { ...cluster.environment, HOME: work }, cwd: work });
