@@ -121,8 +121,9 @@ export async function isEmptyMachine(machine: Machine): Promise<boolean> {
 async function hasDataElsewhere(root: HostFilesystem): Promise<boolean> {
   for (const parent of parentFolders) {
     for (const name of (await root.namesIn(parent)) ?? []) {
-      if (etcdNamePattern.test(name) && (await hasMemberFolder(await root.localPath(posix.join(parent, name)))))
+      if (etcdNamePattern.test(name) && (await hasMemberFolder(await root.localPath(posix.join(parent, name))))) {
         return true;
+      }
     }
   }
   return false;

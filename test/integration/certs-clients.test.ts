@@ -39,7 +39,7 @@ beforeAll(async () => {
   const ca = writeKubeadmPki(join(work, 'cp1'), 'w1', 'none', await listenLocally(api));
   api.setSecureContext({ cert: ca.certificate, key: ca.key });
   cpSync(join(work, 'cp1'), join(work, 'worker'), { recursive: true, verbatimSymlinks: true });
-  for (const ofControlPlane of ['manifests', 'pki/etcd', 'pki/apiserver.crt']) {
+  for (const ofControlPlane of ['manifests', 'pki/etcd', 'pki/apiserver.crt', 'scheduler.conf']) {
     rmSync(join(work, 'worker/etc/kubernetes', ofControlPlane), { recursive: true, force: true });
   }
   writeFileSync(

@@ -237,7 +237,11 @@ function classify(
     !currentHeads.has(head) ||
     (ownBackups.length === 0 && head.manifest.lineage !== undefined && isInHistory(head.manifest, history));
   const isNewest = ownBackups.length > 0 && ownBackups.every((backup) => takenMs(head) > writtenMs(backup));
-  return { kind: isAccountedFor && !isNewest ? 'left-behind' : 'rival' };
+  // A snapshot without a number has no successor that could answer for it, and our next backup is no answer.
+  const isStillAsked =
+    head.manifest.lineage === undefined &&
+    context.previousQuestions.some(({ intended, kind }) => intended === setAsideId(head) && kind === 'rival');
+  return { kind: isAccountedFor && !isNewest && !isStillAsked ? 'left-behind' : 'rival' };
 }
 
 /**

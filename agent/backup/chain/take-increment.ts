@@ -136,6 +136,7 @@ async function deleteMergedIncrements(
   // Another copy of the cluster may build on the small increments. Leave them to retention, which knows which are safe
   // to delete.
   if (typeof filesInUse === 'string' || copies.length > 0) return;
+  if ((await backups.checks.unexplainedBackups(schedule)).length > 0) return;
   await using openedStore = await backups.stores.open({ name: schedule.store }, signal);
   const isInUse = (name: string) => filesInUse.has(fileInUseKey(openedStore.store.url, name));
   for (const { name } of findSupersededIncrementals(trusted, { nowMs: Date.now(), isInUse })) {

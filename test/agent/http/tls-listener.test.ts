@@ -25,12 +25,11 @@ async function listen(options: Partial<Options> & Pick<Options, 'credentials'>) 
   return { listener, target: { node, addresses: [host], port: listener.port ?? 0 } };
 }
 
-const idleMs = 300;
-
+// The pings come from this process, so the limit must outlast any stall of its event loop on a busy machine.
 test.each([
-  ['keeps an idle connection that sends pings', 50, false],
-  ['closes an idle connection that sends no pings', undefined, true],
-])('%s', async (_, pingEveryMs, closed) => {
+  ['keeps an idle connection that sends pings', 50, 1_500, false],
+  ['closes an idle connection that sends no pings', undefined, 300, true],
+])('%s', async (_, pingEveryMs, idleMs, closed) => {
   const own = credentials('agent');
   const { listener, target } = await listen({
     http2: createAgentServer(
@@ -105,7 +104,7 @@ test('closes existing connections when the CA is replaced', async () => {
 }, 30_000);
 
 async function* silence(): AsyncGenerator<Buffer, void, undefined> {
-  await sleep(10 * idleMs, undefined, { ref: false });
+  await sleep(15_000, undefined, { ref: false });
   yield Buffer.alloc(0);
 }
 

@@ -2,6 +2,7 @@
 import { expect, test } from '@jest/globals';
 import { reviewStore, type ReviewContext } from '../../../../agent/backup/chain/questions.ts';
 import { planRetention } from '../../../../core/backups/retention/plan-retention.ts';
+import { omitUndefined } from '../../../../core/base/encoding/defined.ts';
 import { keepAfterAllId, setAsideId, shrinkId } from '../../../../core/data/snapshot/answers.ts';
 import { emptyHistory, mergeHistories } from '../../../../core/data/snapshot/lineage.ts';
 import { currentHistories, readHistories } from '../../../../core/data/snapshot/stored-histories.ts';
@@ -406,4 +407,15 @@ test('a revert is reported however many other clusters share the folder', () => 
     store.push(new WritingCluster().backUp(name, 2, { ...foreign, cluster: { name, uid: name, etcdClusterId: '1' } }));
   }
   expect(review(reverted, store, { startedMs: startMs + 3 * hourMs }).questions[0]?.kind).toBe('set-back');
+});
+
+test("our next backup doesn't answer the question about another CA's snapshot without a number", () => {
+  const owner = new WritingCluster();
+  const first = owner.backUp('a1', 0);
+  const numbered = new WritingCluster().backUp('theirs', 1, foreign);
+  const theirs = { ...numbered, manifest: omitUndefined({ ...numbered.manifest, lineage: undefined }) };
+  const previousQuestions = review(owner, [first, theirs]).questions;
+  expect(previousQuestions.map(({ kind }) => kind)).toEqual(['rival']);
+  const later = review(owner, [first, theirs, owner.backUp('a2', 2)], { previousQuestions });
+  expect(later.questions.map(({ kind }) => kind)).toEqual(['rival']);
 });
