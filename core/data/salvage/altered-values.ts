@@ -127,6 +127,7 @@ async function readAppliedPuts(log: WalFolder, appliedIndex: number, signal?: Ab
     const { index, data, file, offset } = event;
     if (index !== lastIndex + 1) puts = [];
     lastIndex = index;
+    const entryStart = puts.length;
     for (const write of listPossibleWrites(decodeLogEntryRequest(event))) {
       if (write.kind !== 'put') continue;
       const keyOffset = data.indexOf(write.key, 0, 'latin1');
@@ -136,6 +137,8 @@ async function readAppliedPuts(log: WalFolder, appliedIndex: number, signal?: Ab
         data.subarray(keyOffset, keyOffset + write.key.length),
         write.value,
       );
+      // Both branches of a transaction may have the same put. A match with the second would hide the puts in between.
+      if (puts.slice(entryStart).some((earlier) => countDifferences(earlier, put) === 0)) continue;
       puts.push(write.keepsValue ? { ...put, valueChecksum: undefined } : put);
     }
     if (puts.length > 1.2 * maxPuts) puts = puts.slice(-maxPuts);

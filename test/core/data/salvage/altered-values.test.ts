@@ -63,6 +63,11 @@ describeEach(['3.4', '3.5'], ['3.5'])('comparing the database of etcd %s with it
     expect(await count(altered(part, positions))).toBe(positions.length);
   });
 
+  // The workload ends with a transaction that has the same put in both of its branches.
+  test.each([1, 2, 3, 4])('notices a flipped bit in the value that is %i before the newest', async (position) => {
+    expect(await count(altered('value', [position]))).toBe(1);
+  });
+
   test.each<[string, 'key' | 'value', number[]]>([
     ['values from before and after the last compaction', 'value', [5, 70]],
     ['many values in a row', 'value', [3, 4, 5, 6, 7, 8, 9, 10, 11, 12]],
