@@ -35,7 +35,7 @@ const rehearsalTimeoutMs = 3_600_000;
 
 /**
  * Tries the next manifest of whichever component fails, until all four work together.
- * @throws {Failure} `rehearsal-failed`, with the errors of the component that has no manifest left.
+ * @throws {Failure} `rehearsal-failed`, with the last error of the component that has no manifest left.
  */
 export async function findWorkingComponents(
   input: RehearsalInput,
@@ -43,28 +43,28 @@ export async function findWorkingComponents(
 ): Promise<Components> {
   const { node } = input.remains;
   const queues = new Map(kubeadmComponents.map((component) => [component, listCandidates(component, input)]));
-  const errors = new Map<KubeadmComponent, string[]>();
+  const errors = new Map<KubeadmComponent, string>();
   for (;;) {
     const components = Object.fromEntries(
       [...queues].map(([component, [candidate]]) => {
-        if (candidate === undefined) throw rehearsalRefusal(node, component, errors.get(component) ?? []);
+        if (candidate === undefined) throw rehearsalRefusal(node, component, errors.get(component));
         return [component, candidate];
       }),
     ) as Components;
     const { failed } =
       (await pullImages(components, input, planningContext)) ?? (await rehearse(components, input, planningContext));
     if (failed === undefined) return components;
-    errors.set(failed.component, [...(errors.get(failed.component) ?? []), failed.why]);
+    errors.set(failed.component, failed.why);
     queues.get(failed.component)?.shift();
   }
 }
 
-function rehearsalRefusal(node: string, component: KubeadmComponent, errors: readonly string[]): Failure {
+function rehearsalRefusal(node: string, component: KubeadmComponent, lastError: string | undefined): Failure {
   return refusalFailure({
     reason: 'rehearsal-failed',
     node,
     what: `in a rehearsal, ${component} works with no configuration, not even with a new one from kubeadm`,
-    why: [...new Set(errors)].join('\n') || 'no manifest keeps its data on a disk',
+    why: lastError ?? 'no manifest keeps its data on a disk',
     next: advise`${nothingTouched}; remove that cause, and run this command again\nto try a manifest of your own, add --supply ${manifestPathOf(component)}=FILE`,
   });
 }

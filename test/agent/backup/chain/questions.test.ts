@@ -2,7 +2,6 @@
 import { expect, test } from '@jest/globals';
 import { reviewStore, type ReviewContext } from '../../../../agent/backup/chain/questions.ts';
 import { planRetention } from '../../../../core/backups/retention/plan-retention.ts';
-import { omitUndefined } from '../../../../core/base/encoding/defined.ts';
 import { keepAfterAllId, setAsideId, shrinkId } from '../../../../core/data/snapshot/answers.ts';
 import { emptyHistory, mergeHistories } from '../../../../core/data/snapshot/lineage.ts';
 import { currentHistories, readHistories } from '../../../../core/data/snapshot/stored-histories.ts';
@@ -413,7 +412,7 @@ test("our next backup doesn't answer the question about another CA's snapshot wi
   const owner = new WritingCluster();
   const first = owner.backUp('a1', 0);
   const numbered = new WritingCluster().backUp('theirs', 1, foreign);
-  const theirs = { ...numbered, manifest: omitUndefined({ ...numbered.manifest, lineage: undefined }) };
+  const theirs = { ...numbered, manifest: { ...numbered.manifest, lineage: undefined } };
   const previousQuestions = review(owner, [first, theirs]).questions;
   expect(previousQuestions.map(({ kind }) => kind)).toEqual(['rival']);
   const later = review(owner, [first, theirs, owner.backUp('a2', 2)], { previousQuestions });
