@@ -6,6 +6,7 @@ import { type Ending, nextCommand } from '../../operation/ending.ts';
 import { formatCount } from '../../report/format-count.ts';
 import { toSingleLine, toSingleLineMessage } from '../../report/text.ts';
 import type { DiagnosisResult } from '../offered-remedies.ts';
+import { isRule } from '../parts.ts';
 import { arrangeProblems, type Problem } from '../problems.ts';
 import type { AttemptedRemedy } from './fix.ts';
 
@@ -16,8 +17,10 @@ export function describeEnding(
 ): Ending {
   const problems = arrangeProblems(findings, { offersFix: false }).filter(({ severity }) => severity !== 'info');
   const { gaps, summary } = assessWholeness(inspection);
-  // A cluster can have all its members, and still serve the wrong data.
-  const criticalTexts = problems.flatMap(({ severity, cause }) => (severity === 'critical' ? cause.what : []));
+  // A cluster can have all its members, and still serve the wrong data, or have controllers that can't take over.
+  const problemTexts = problems.flatMap(({ severity, cause }) =>
+    severity === 'critical' || isRule(cause.rule, 'login-fails', 'api-server-names') ? cause.what : [],
+  );
   const memberGaps = findGaps(inspection, []);
   const lacksOnlyMachines =
     inspection.quorum === 'kept' && memberGaps.length > 0 && memberGaps.every(({ kind }) => kind === 'silent');
@@ -25,7 +28,7 @@ export function describeEnding(
     done: describeAttempts(attempts),
     hasChangedNothing: attempts.every(({ failure }) => failure !== undefined),
     wholeness: {
-      gaps: gaps.length > 0 ? gaps : criticalTexts.slice(0, 1).map(toSingleLine),
+      gaps: gaps.length > 0 ? gaps : problemTexts.slice(0, 1).map(toSingleLine),
       summary:
         problems.length === 0 ? summary : `${summary}; the report has ${formatCount(problems.length, 'warning')}`,
     },

@@ -148,3 +148,10 @@ test('a narrow terminal gets whole words and whole commands', () => {
   expect(wrapped.split(/\s+/)).toEqual(text.split(/\s+/));
   expect(wrapped.split('\n').filter(({ length }) => length > 50)).toEqual([expect.stringMatching(/mkdir .*; }\)$/)]);
 });
+
+test("a cluster isn't whole while an API server's clients reject its certificate", () => {
+  const what = "the API server's certificate on cp2 lacks its address";
+  const finding = { severity: 'warning', rule: 'api-server-names', what, where: ['cp2'], evidence: [] } as const;
+  const result = { inspection: inspected(), findings: [{ ...finding, commands: [], advice: [] }] };
+  expect(describeEnding(result, [], { route: 'api-server' }).wholeness.gaps).toEqual([what]);
+});
