@@ -69,7 +69,7 @@ const recentRunCount = 5;
 const staleAfterMs = 10 * 60_000;
 /** Timeout for the check before a backup, so that a slow store doesn't delay the backup. */
 const preBackupCheckTimeoutMs = 30_000;
-/** How long the other nodes wait for the backup that joins a fork. Its node may be gone. */
+/** After a fork, one node takes an extra backup. The others wait only this long for it, since that node may be gone. */
 const recorderTimeoutMs = 30 * 60_000;
 
 interface ScheduleAssessment extends BackupChainAssessment {

@@ -66,7 +66,7 @@ export async function fetchRemains(
   };
 }
 
-/** An old address that the machine still has; else one in the same network; else the one at which we reach it. */
+/** Prefers an old address that the machine still has, then one in the same network, then the one that we connect to. */
 export function chooseAddress(
   machineAddresses: RemainsReply['addresses'],
   oldAddresses: readonly string[],
