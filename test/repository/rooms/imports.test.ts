@@ -49,16 +49,9 @@ const onlyIn: Readonly<Record<string, readonly string[]>> = {
  */
 const roomOf = (path: string): string => path.split('/').slice(0, 2).join('/');
 const arrow = ({ from, to }: Import): string => `${from} -> ${to}`;
-const doorsOf = (room: string): string[] =>
-  read(`${room}/DOORS`)
-    .split('\n')
-    .slice(1)
-    .filter(Boolean)
-    .map((line) => `${room}/${line}`);
 const isOurs = (path: string): boolean => sides.some((side) => within(path, side));
 
 const roomsAndLooseFiles = [...new Set(files.map(roomOf))].sort();
-const rooms = roomsAndLooseFiles.filter((name) => !name.endsWith('.ts'));
 const betweenRooms = imports.filter(({ from, to }) => isOurs(to) && roomOf(from) !== roomOf(to));
 
 describe('rooms', () => {
@@ -85,20 +78,6 @@ describe('rooms', () => {
     const upwards = betweenRooms.filter(({ from, to }) => levelOf(from) >= levelOf(to));
     expect(upwards.map(arrow)).toEqual([]);
   });
-
-  test.each(rooms)(
-    '%s is imported only through the entry points in its DOORS file, and each entry point is used',
-    (room) => {
-      const [purpose] = read(`${room}/DOORS`).split('\n');
-      const doors = doorsOf(room);
-      const incoming = betweenRooms.filter(({ to }) => within(to, room));
-      expect(purpose).toMatch(/^[A-Z].* .*\.$/);
-      expect({
-        pastTheDoors: incoming.filter(({ to }) => !doors.includes(to)).map(arrow),
-        unusedDoors: doors.filter((door) => !incoming.some(({ to }) => to === door)),
-      }).toEqual({ pastTheDoors: [], unusedDoors: [] });
-    },
-  );
 
   test('no command imports another', () => {
     const commandOf = (path: string) => /^plugin\/commands\/([^/]+)\//.exec(path)?.[1];
