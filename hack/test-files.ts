@@ -1,12 +1,12 @@
 /** Which tier runs which files, and what those files need. */
 import { availableParallelism } from 'node:os';
-import { filesOf, hasTag } from '../test/support/environment/projects.ts';
+import { filesOf, hasSuffix } from '../test/support/environment/projects.ts';
 import { succeeds, type TestRun } from './test-run.ts';
 
 /** More workers than cores, so that a test that waits for an election leaves no core idle. */
 export const workers = availableParallelism() + 1;
 
-const isQuick = (file: string) => !hasTag(file, '@slow');
+const isQuick = (file: string) => !hasSuffix(file, 'slow');
 
 export const allFiles = filesOf('story', 'unit', 'integration', 'e2e', 'vm');
 export const firstTier = filesOf('story', 'unit').filter(isQuick);
@@ -20,7 +20,7 @@ export const secondTier = {
 export async function prepareIntegration(run: TestRun, files: readonly string[]): Promise<string[]> {
   await run.check('etcd is fetched', [process.execPath, 'test/lab/fetch-etcd.ts']);
   if (!(await succeeds(['sh', '-c', 'command -v micromamba >/dev/null']))) {
-    const leftOut = files.filter((file) => hasTag(file, '@micromamba'));
+    const leftOut = files.filter((file) => hasSuffix(file, 'conda'));
     run.skip(
       leftOut,
       `without micromamba, the lab has Kubernetes 1.20, and these were NOT TESTED: ${leftOut.join(' ')}`,

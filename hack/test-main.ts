@@ -1,7 +1,7 @@
 /** The program behind hack/test.sh: which checks and tests belong to which tier. */
 import { availableParallelism } from 'node:os';
 import { basename, delimiter, dirname, join } from 'node:path';
-import { checkout, filesOf, hasTag, projectOf, runsOn } from '../test/support/environment/projects.ts';
+import { checkout, filesOf, readSource, projectOf, runsOn } from '../test/support/environment/projects.ts';
 import { allStories, releaseStories } from './release-stories.ts';
 import { allFiles, firstTier, prepareIntegration, secondTier, workers } from './test-files.ts';
 import { readOptions, usage, type Options } from './test-options.ts';
@@ -45,7 +45,7 @@ async function runOnLab(run: TestRun, files: readonly string[]): Promise<void> {
 }
 
 async function runTimedTests(run: TestRun): Promise<void> {
-  const hasLimits = (file: string) => hasTag(file, '@timed');
+  const hasLimits = (file: string) => readSource(file).includes('expectInTime(');
   await run.tests('integration tests', filesOf('integration').filter(hasLimits), 1);
   await runOnLab(run, filesOf('e2e').filter(hasLimits));
 }

@@ -1,5 +1,5 @@
 /** Plays `hack/test.sh --release` and `--all`, and records what has passed. */
-import { hasTag, projectOf } from '../test/support/environment/projects.ts';
+import { projectOf } from '../test/support/environment/projects.ts';
 import { allStories, nameOf, releaseStories, type Story } from './release-stories.ts';
 import { prepareIntegration, workers } from './test-files.ts';
 import type { Options, Part } from './test-options.ts';
@@ -11,7 +11,9 @@ const batchSize = 20;
 
 const isCommand = ({ path }: Story) => !path.endsWith('.test.ts');
 const sharesMachine = (story: Story) =>
-  !isCommand(story) && !['e2e', 'vm'].includes(projectOf(story.path)) && !hasTag(story.path, '@alone');
+  !isCommand(story) &&
+  !['e2e', 'vm'].includes(projectOf(story.path)) &&
+  !/integration\/.*(?:collisions|disasters|moments|setups)\.test/.test(story.path);
 
 /** The first part has the files that can run side by side. The others share the rest, in the same order. */
 export function shareOf(stories: readonly Story[], part: Part | undefined): readonly Story[] {

@@ -1,7 +1,4 @@
-/**
- * How the plugin gets into a healthy cluster: with few permissions, with skewed clocks, and with an access file.
- * @timed
- */
+/** How the plugin gets into a healthy cluster: with few permissions, with skewed clocks, and with an access file. */
 import { mkdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';

@@ -1,7 +1,4 @@
-/**
- * Rescues clusters that were already down when their owner downloaded the archive. Nothing is installed beforehand.
- * @timed
- */
+/** Rescues clusters that were already down when their owner downloaded the archive. Nothing is installed beforehand. */
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 import { copyFile } from 'node:fs/promises';
 import { join } from 'node:path';

@@ -1,4 +1,3 @@
-/** @timed */
 import { afterAll, beforeAll, beforeEach, describe, expect, test, afterEach } from '@jest/globals';
 import { copyFileSync, mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';

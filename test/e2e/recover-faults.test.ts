@@ -1,6 +1,5 @@
 /**
  * Lab recoveries under worse conditions than in recover.test.ts. Each case discards its lab, which is faster than healing it.
- * @timed
  */
 import { afterEach, beforeEach, describe, expect } from '@jest/globals';
 import { pluginCoordinates } from '../support/local/plugin-coordinates.ts';

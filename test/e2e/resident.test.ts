@@ -1,7 +1,4 @@
-/**
- * The agents on their nodes: how they are kept running, enrolled and replaced, and what works without them.
- * @timed
- */
+/** The agents on their nodes: how they are kept running, enrolled and replaced, and what works without them. */
 import { describe, expect, test } from '@jest/globals';
 import { appendFile, copyFile } from 'node:fs/promises';
 import { join } from 'node:path';

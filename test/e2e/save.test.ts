@@ -1,7 +1,4 @@
-/**
- * Saves snapshots from a healthy cluster, and then with a fault in the middle of each save.
- * @timed
- */
+/** Saves snapshots from a healthy cluster, and then with a fault in the middle of each save. */
 import { beforeAll, describe, expect, test } from '@jest/globals';
 import { createHash } from 'node:crypto';
 import { existsSync, readFileSync, readdirSync, statSync } from 'node:fs';

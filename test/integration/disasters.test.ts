@@ -1,4 +1,4 @@
-/** Breaks a real cluster in every way listed in the catalogue, and repairs it using only `doctor --fix`. @alone */
+/** Breaks a real cluster in every way listed in the catalogue, and repairs it using only `doctor --fix`. */
 import { expect, test } from '@jest/globals';
 import { chmod } from 'node:fs/promises';
 import { catalogue } from '../faults/disasters/catalogue.ts';

@@ -1,4 +1,4 @@
-/** Runs doctor against three real etcd members over TLS while breaking them in various ways. @timed */
+/** Runs doctor against three real etcd members over TLS while breaking them in various ways. */
 import { expect, test } from '@jest/globals';
 import { spawn } from 'node:child_process';
 import { writeFileSync, readFileSync } from 'node:fs';

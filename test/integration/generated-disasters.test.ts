@@ -1,6 +1,5 @@
 /**
  * Plays fixed scenarios of the generator (test/faults/disasters/generator/DESIGN.md). They are text, so they outlive its tables.
- * @alone
  */
 import { expect } from '@jest/globals';
 import { play } from '../faults/disasters/generator/play.ts';

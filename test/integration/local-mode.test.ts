@@ -1,4 +1,3 @@
-/** @timed */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { execFileSync, type ChildProcess } from 'node:child_process';
 import { createHash, randomBytes } from 'node:crypto';

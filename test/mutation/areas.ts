@@ -24,6 +24,9 @@ export const areas: Readonly<Record<string, Area>> = {
   },
   'plan-checks': {
     sources: ['agent/operation/{verify,needs}.ts'],
-    tests: ['test/agent/operation/{verify,verify-log}.test.ts', 'test/plugin/operation/agent-checks.test.ts'],
+    tests: [
+      'test/agent/operation/{verify,verify-log.integration}.test.ts',
+      'test/plugin/operation/agent-checks.test.ts',
+    ],
   },
 };

@@ -3,7 +3,7 @@ import * as os from 'node:os';
 import { afterAll, afterEach, beforeAll, describe, expect, jest, test } from '@jest/globals';
 import type { Command } from 'commander';
 import type { CommandContext } from '../../plugin/connect/context.ts';
-import { filesOf, hasTag, readSource } from '../support/environment/projects.ts';
+import { filesOf, hasSuffix, readSource } from '../support/environment/projects.ts';
 import { temporaryFolder } from '../support/local/temporary-folder.ts';
 import type { Row } from './rows.ts';
 
@@ -54,7 +54,7 @@ async function etcdctlCommands(): Promise<string[]> {
 
 test('every test that a row names is in the first tier', () => {
   const named = Object.values({ ...commands, ...jobs }).flatMap((row) => Object.entries(row.elsewhere ?? {}));
-  const unitFiles = filesOf('unit').filter((file) => !hasTag(file, '@slow'));
+  const unitFiles = filesOf('unit').filter((file) => !hasSuffix(file, 'slow'));
   const missing = named.filter(([text, name]) => {
     const file = unitFiles.find((path) => path.endsWith(`/${name}.test.ts`));
     return file === undefined || !readSource(file).includes(text);

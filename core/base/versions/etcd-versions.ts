@@ -134,7 +134,7 @@ const behaviors = {
   restoreBumpsRevision: { ranges: [['3.4.27', '3.5.0'], ['3.5.10']], source: '#16193, #16165, #16029' },
   /**
    * We know what `snapshot restore` writes, and can do it without the tool. Before adding a version, run
-   * test/agent/etcd-tools/built-in-restore.test.ts against it. (3.8 will no longer write a raft snapshot file.)
+   * test/agent/etcd-tools/built-in-restore.integration.test.ts against it. (3.8 will no longer write a raft snapshot file.)
    */
   hasKnownDataLayout: { ranges: [['3.4.0', '3.8.0']], source: 'etcdutl/snapshot/v3_snapshot.go of each release' },
   /** The database records raft's term, and the log's snapshot records list the voters. */

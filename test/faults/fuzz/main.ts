@@ -1,6 +1,6 @@
 /**
  * Fuzzes the decoders: node test/faults/fuzz/main.ts [TARGET...] [--seconds N] [--seed TEXT]. The targets are in
- * targets.ts. A failing round prints its seed, and --seed repeats just that round. test/core/data/database/fuzz.test.ts
+ * targets.ts. A failing round prints its seed, and --seed repeats just that round. test/core/data/database/fuzz.slow.test.ts
  * runs a few thousand rounds of each.
  */
 import { parseArgs } from 'node:util';

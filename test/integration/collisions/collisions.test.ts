@@ -1,6 +1,6 @@
 /**
  * Runs each pair of long activities on one member of three, under a steady writer. The first is held half-way, and the
- * second starts beside it. `--all` gives each pair one of the two faults, and the nightly job both. @alone
+ * second starts beside it. `--all` gives each pair one of the two faults, and the nightly job both.
  */
 import { setTimeout as sleep } from 'node:timers/promises';
 import { afterAll, expect } from '@jest/globals';

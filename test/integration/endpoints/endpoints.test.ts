@@ -1,4 +1,4 @@
-/** The built plugin with nothing but etcd's endpoints: no root, no kubeconfig and no agent. @timed */
+/** The built plugin with nothing but etcd's endpoints: no root, no kubeconfig and no agent. */
 import { execFileSync } from 'node:child_process';
 import { chmodSync, existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { connect, createServer } from 'node:net';

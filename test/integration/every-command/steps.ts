@@ -234,21 +234,21 @@ export const onlyLoaded: Readonly<Record<string, string>> = {
   'plugin/cluster/inspect.ts': 'is imported lazily only by a status that no member answers',
   'plugin/repairs/in-place/in-place.ts': 'is imported lazily only by doctor; test/e2e/last-resort.test.ts covers it',
   'agent/in-place/scratch-control-plane.ts': 'needs a kubeadm node; test/e2e/last-resort.test.ts covers it',
-  'agent/backup/open/relay.ts': 'needs a kube-apiserver; test/integration/snapshot-open.test.ts covers it',
+  'agent/backup/open/relay.ts': 'needs a kube-apiserver; test/integration/snapshot-open.conda.test.ts covers it',
   'plugin/connect/agent/exec-stream.ts': 'needs agents in pods; test/e2e/restore.test.ts covers it',
   'core/cluster/access/certificates.ts':
-    'is imported lazily only on a node; test/integration/from-node.test.ts covers it',
+    'is imported lazily only on a node; test/integration/from-node.slow.test.ts covers it',
   'plugin/connect/enrolled-name.ts':
-    "needs pods with another cluster's name; test/integration/enroll.test.ts covers it",
+    "needs pods with another cluster's name; test/integration/enroll.slow.test.ts covers it",
   'plugin/connect/etcd-machines.ts': 'needs agents in pods; test/e2e/restore.test.ts covers it',
   'agent/access/auto-enrollment/auto-enrollment.ts':
     'needs a node that is not enrolled; test/integration/auto-enrollment.test.ts covers it',
-  'agent/access/auto-enrollment/founder.ts': 'needs an API server; test/integration/declared.test.ts covers it',
-  'agent/api-server/agents-namespace.ts': 'needs an API server; test/integration/declared.test.ts covers it',
+  'agent/access/auto-enrollment/founder.ts': 'needs an API server; test/integration/declared.conda.test.ts covers it',
+  'agent/api-server/agents-namespace.ts': 'needs an API server; test/integration/declared.conda.test.ts covers it',
   'plugin/command-line/named-etcd.ts':
     'needs ETCDCTL_ENDPOINTS; test/integration/endpoints/endpoints.test.ts covers it',
-  'agent/declaration/follower.ts': 'needs an API server; test/integration/declared.test.ts covers it',
-  'agent/declaration/check.ts': 'needs an API server; test/integration/declared.test.ts covers it',
+  'agent/declaration/follower.ts': 'needs an API server; test/integration/declared.conda.test.ts covers it',
+  'agent/declaration/check.ts': 'needs an API server; test/integration/declared.conda.test.ts covers it',
   'agent/install/leave-with-daemonset.ts': 'needs agents in pods; test/e2e/chart.test.ts covers it',
   'core/cluster/access/declared-name.ts': 'needs agents in pods; test/e2e/chart.test.ts covers it',
   'plugin/commands/install/join-declared.ts': 'needs agents in pods; test/e2e/chart.test.ts covers it',

@@ -2,7 +2,6 @@
  * Goes back to any second. A writer logs each acknowledged write while agents and the leader are killed, and each moment
  * must then restore to the logged state. With its slow cases, the test writes for long enough to merge increments, and
  * tries 50 moments.
- * @alone
  */
 import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { basename, join } from 'node:path';

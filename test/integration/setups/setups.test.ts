@@ -1,6 +1,6 @@
 /**
  * Runs `restore`, `member rejoin` and `recover` on unusual set-ups. Each run must either refuse before anything stops,
- * or end with all members serving the intended data. Only etcdctl and /proc judge that. @alone
+ * or end with all members serving the intended data. Only etcdctl and /proc judge that.
  */
 import { rm } from 'node:fs/promises';
 import { join } from 'node:path';

@@ -1,4 +1,7 @@
-/** Which objects may go to the kubeconfig's cluster. test/integration/undelete.test.ts has the plain cases on a real API server. */
+/**
+ * Which objects may go to the kubeconfig's cluster. test/integration/undelete.conda.test.ts has the plain cases on a
+ * real API server.
+ */
 import { expect, jest, test } from '@jest/globals';
 import { catchFailure, Failure } from '../../../core/base/errors/failure.ts';
 import { ApiStatusError } from '../../../core/data/kubernetes/api-status.ts';

@@ -1,4 +1,4 @@
-/** The repairs' decisions about etcd versions. test/integration/mid-upgrade.test.ts follows them with real etcds. */
+/** The repairs' decisions about etcd versions. test/integration/mid-upgrade.slow.test.ts follows them with real etcds. */
 import { describe, expect, test } from '@jest/globals';
 import { adviceText } from '../../../core/base/errors/advice.ts';
 import { catchFailure, Failure } from '../../../core/base/errors/failure.ts';

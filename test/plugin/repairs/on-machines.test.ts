@@ -1,6 +1,6 @@
 /**
  * Runs whole repairs that need real machines, to show that they call their guards. The inspection, the backup and the
- * agents' replies are given. The guards' own tests have the variants. @posix
+ * agents' replies are given. The guards' own tests have the variants.
  */
 import { readFileSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';

@@ -1,4 +1,4 @@
-/** Every operation against every hazard, for a typed command and for `doctor`. @posix */
+/** Every operation against every hazard, for a typed command and for `doctor`. */
 import { describe, expect, test } from '@jest/globals';
 import { omitUndefined } from '../../../core/base/encoding/defined.ts';
 import { Failure, catchFailure } from '../../../core/base/errors/failure.ts';

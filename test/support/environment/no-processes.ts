@@ -14,7 +14,7 @@ export default class NoProcessesEnvironment extends WatchedEnvironment {
     await super.setup();
     const refuse = (command: string): never => {
       this.#refusal = new Error(
-        `a unit test may not start a process (${command}): put @integration in the file's first comment`,
+        `a unit test may not start a process (${command}): name the file *.integration.test.ts`,
       );
       throw this.#refusal;
     };

@@ -1,9 +1,8 @@
-/** Sorts the test files by their folder, and by the tags in their first comment. test/README.md explains the tags. */
+/** Sorts the test files by their folder and suffixes. test/README.md explains them. */
 import { globSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 
 export type Project = 'unit' | 'story' | 'integration' | 'e2e' | 'vm';
-export type Tag = '@integration' | '@slow' | '@micromamba' | '@alone' | '@timed' | '@posix';
 
 export const checkout = join(import.meta.dirname, '../../..');
 
@@ -24,27 +23,27 @@ export function readSource(path: string): string {
   return text;
 }
 
-/** Whether the file begins with a comment that has this tag. */
-export function hasTag(file: string, tag: Tag, read = readSource): boolean {
-  const text = read(file);
-  return text.startsWith('/**') && text.slice(0, text.indexOf('*/')).split(/\s/).includes(tag);
-}
+export const hasSuffix = (file: string, suffix: 'integration' | 'conda' | 'slow'): boolean =>
+  file.includes(`.${suffix}.`);
 
-export function projectOf(file: string, read = readSource): Project {
+export function projectOf(file: string): Project {
   const byFolder = folders.find(({ prefix }) => file.startsWith(prefix))?.project;
-  return byFolder ?? (hasTag(file, '@integration', read) ? 'integration' : 'unit');
+  return byFolder ?? (hasSuffix(file, 'integration') ? 'integration' : 'unit');
 }
 
 /** The agents and the lab run only on Linux. */
-const withoutAgents = /^test\/(?:core|plugin|repository\/(?:docs|rooms)|support\/environment)\//;
+const withoutAgents = /^test\/(?:core|plugin|repository\/(?:docs|architecture)|support\/environment)\//;
 /** Folders whose code has no local paths. What it plans for the nodes must not depend on the user's system. */
 const withoutLocalPaths =
   /^test\/(?:core\/(?:cluster\/(?:view|operation)|base\/protocol)|plugin\/(?:repairs(?!\/rebuild)|safety|cluster\/survivors))\//;
 
+const needsPosix =
+  /\/(?:block-buffers|lost-keys|renew-all|saved-certificates|on-machines|readdress\/refusals|output-directory|set-up-machines|hazards)\./;
+
 /** Whether a unit test runs on that system. */
-export function runsOn(platform: NodeJS.Platform, file: string, read = readSource): boolean {
+export function runsOn(platform: NodeJS.Platform, file: string): boolean {
   if (platform !== 'win32') return platform === 'linux' || withoutAgents.test(file);
-  return file.endsWith('/windows-paths.test.ts') || (withoutLocalPaths.test(file) && !hasTag(file, '@posix', read));
+  return file.endsWith('/windows-paths.test.ts') || (withoutLocalPaths.test(file) && !needsPosix.test(file));
 }
 
 let files: readonly string[] | undefined;

@@ -134,7 +134,7 @@ export class GrowingStore implements AsyncDisposable {
     }
   }
 
-  /** The size of the largest state directory, without the run history, whose limit records.test.ts covers. */
+  /** The size of the largest state directory, without the run history, whose limit records.slow.test.ts covers. */
   async diskBytes(): Promise<number> {
     const sizeOf = async (directory: string) => {
       const names = await readdir(directory, { recursive: true });

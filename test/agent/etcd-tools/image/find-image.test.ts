@@ -1,4 +1,4 @@
-/** Tests what the runtime's answers add to the search. real-stores.test.ts tests the stores' layouts. */
+/** Tests what the runtime's answers add to the search. real-stores.integration.test.ts tests the stores' layouts. */
 import { join } from 'node:path';
 import { expect, test } from '@jest/globals';
 import { findImage } from '../../../../agent/etcd-tools/image/find-image.ts';

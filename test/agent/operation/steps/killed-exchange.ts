@@ -1,6 +1,6 @@
 /**
  * Applies or undoes an exchange, and kills itself just before the Nth call that changes the disk (which equals just
- * after the previous one). Run by exchange-killed.test.ts.
+ * after the previous one). Run by exchange-killed.integration.test.ts.
  */
 import { syncBuiltinESMExports } from 'node:module';
 import type { StepOfKind } from '../../../../core/cluster/operation/steps.ts';

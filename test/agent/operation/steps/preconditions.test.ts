@@ -72,7 +72,7 @@ const table: { readonly [Kind in StepKind]: Row<Kind> } = {
   ],
   'force-new-cluster': [
     { when: 'etcd is using the data', step: () => ({ places }) as never, context: smallNode, reason: 'data-in-use' },
-    'force-new-cluster.test.ts: refuses a running member, and a member that differs from the plan',
+    'force-new-cluster.integration.test.ts: refuses a running member, and a member that differs from the plan',
   ],
   rehearse: [
     'rehearse.test.ts: detects a missing container runtime',
@@ -222,7 +222,7 @@ const table: { readonly [Kind in StepKind]: Row<Kind> } = {
       step: after('n3', { state: 'down' }, { endpoints, quorum: { size: 2, including: ['n3'] } }),
       ...unhealthy,
     },
-    'settle.test.ts: never accepts a wiped member',
+    'settle.integration.test.ts: never accepts a wiped member',
   ],
   'await-settings': [
     {

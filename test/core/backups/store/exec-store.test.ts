@@ -1,4 +1,4 @@
-/** The store's own checks, in front of a scripted program. program-store.test.ts runs a real one. */
+/** The store's own checks, in front of a scripted program. program-store.integration.test.ts runs a real one. */
 import { beforeAll, describe, expect, jest, test } from '@jest/globals';
 import { chmodSync, mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';

@@ -1,4 +1,4 @@
-/** Tests which keys are copied to a node that has lost its own, on the real files of three nodes. @posix */
+/** Tests which keys are copied to a node that has lost its own, on the real files of three nodes. */
 import { cpSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { beforeEach, expect, test } from '@jest/globals';

@@ -1,6 +1,6 @@
 /**
  * Tests the whole renewal on a node's real files: inspection, doctor, the planner, and the steps that replace the
- * files. @posix
+ * files.
  */
 import { type Cluster, clusterOf } from '../../../../plugin/cluster/cluster.ts';
 import { X509Certificate } from 'node:crypto';

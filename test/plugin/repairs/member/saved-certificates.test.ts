@@ -1,4 +1,4 @@
-/** Finds keys and machines in a real folder of signed, encrypted backups, of which the newest lacks them. @posix */
+/** Finds keys and machines in a real folder of signed, encrypted backups, of which the newest lacks them. */
 import { hash, X509Certificate } from 'node:crypto';
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';

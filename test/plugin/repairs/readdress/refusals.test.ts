@@ -1,4 +1,4 @@
-/** Tests the moves that `readdress` refuses. @posix */
+/** Tests the moves that `readdress` refuses. */
 import type { Reason } from '../../../../core/base/errors/reasons.ts';
 import { review } from '../../../../plugin/safety/review.ts';
 import { describe, expect, test } from '@jest/globals';

@@ -1,4 +1,4 @@
-/** Follows the files of an external etcd's machine into a backup, and back to the reinstalled machine. @posix */
+/** Follows the files of an external etcd's machine into a backup, and back to the reinstalled machine. */
 import { Readable } from 'node:stream';
 import { beforeAll, expect, jest, test } from '@jest/globals';
 import { generateIdentity, identityToRecipient } from 'age-encryption';

@@ -1,0 +1,181 @@
+/**
+ * Tests Google Cloud Storage against a small server that follows its documentation, because Google offers no emulator.
+ * An integration test, because Google's library tries to run gcloud.
+ */
+import { afterAll, afterEach, beforeAll, describe, expect, test } from '@jest/globals';
+import { generateKeyPairSync, randomBytes, verify } from 'node:crypto';
+import { writeFileSync } from 'node:fs';
+import { createServer } from 'node:http';
+import type { AddressInfo } from 'node:net';
+import { join } from 'node:path';
+import { text } from 'node:stream/consumers';
+import type { StoreConnectionConfig } from '../../../../core/backups/store/definition.ts';
+import { openStore } from '../../../../core/backups/store/open-store.ts';
+import { freePort } from '../../../support/local/free-ports.ts';
+import { startHttpProxy } from '../../../integration/stores/fault-proxy.ts';
+import { startGoogleServer, type GoogleServer } from '../../../integration/stores/google-server.ts';
+import { listenLocally } from '../../../support/local/listen-locally.ts';
+import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
+import { inPieces, listed, readAll, storeSuite } from '../../../support/suites/store.ts';
+
+const never = new AbortController().signal;
+const { privateKey, publicKey } = generateKeyPairSync('rsa', { modulusLength: 2048 });
+const account = {
+  type: 'service_account',
+  client_email: 'backup@project.iam.gserviceaccount.com',
+  private_key_id: '1',
+};
+const credentials = {
+  kind: 'google',
+  key: JSON.stringify({ ...account, private_key: privateKey.export({ type: 'pkcs8', format: 'pem' }) }),
+} as const;
+
+/** Accepts the service account's signature, or a token from one of the tests' token servers. */
+function isLetIn(authorization: string): boolean {
+  const [head = '', claims = '', signature = ''] = authorization.replace('Bearer ', '').split('.');
+  if (head === 'of-the-machine' || head === 'exchanged') return true;
+  return verify('sha256', Buffer.from(`${head}.${claims}`), publicKey, Buffer.from(signature, 'base64url'));
+}
+
+const environment = { ...process.env };
+let google: GoogleServer;
+let prefixes = 0;
+beforeAll(async () => {
+  // Never query the real metadata server.
+  process.env['METADATA_SERVER_DETECTION'] = 'none';
+  google = await startGoogleServer('etcd', isLetIn);
+});
+afterEach(() => {
+  process.env = { ...environment, METADATA_SERVER_DETECTION: 'none' };
+});
+afterAll(async () => {
+  await google.stop();
+  process.env = environment;
+});
+
+const open = (prefix: string, more: Partial<StoreConnectionConfig> = {}) =>
+  openStore(
+    { url: `gs://etcd/${prefix}`, credentials, options: { endpoint: google.endpoint }, ...more },
+    { signal: never, onNode: false },
+  );
+
+describe('Google Cloud Storage', () => {
+  storeSuite({
+    make: async () => {
+      const prefix = `tests/${String((prefixes += 1))}`;
+      return { store: await open(prefix), elsewhere: await open(prefix) };
+    },
+  });
+});
+
+test('survives lost responses, cut connections and a brief outage', async () => {
+  const proxy = await startHttpProxy(google.endpoint);
+  google.seenAs = proxy.endpoint;
+  const store = await open('faults', { options: { endpoint: proxy.endpoint } });
+  const large = randomBytes(17 * 1024 ** 2);
+  let left = 3;
+  proxy.fault = (line, headers) => {
+    if (!line.startsWith('PUT') || String(headers['content-range']).includes('*/') || left === 0) return undefined;
+    left -= 1;
+    // In turn: the response is lost, the request is refused, the request is cut off.
+    if (left % 3 === 2) return { cutAnswerAfter: 0 };
+    return left % 3 === 1 ? { answer: 503, code: 'backendError' } : { cutRequestAfter: 1_000_000 };
+  };
+  const written = await store.write('large', inPieces(large), {}, never);
+  expect(written).toEqual({ sizeBytes: large.length, exclusive: 'by-store', checkedByStore: true });
+  expect(left).toBe(0);
+  let cuts = 2;
+  proxy.fault = () => (cuts-- > 0 ? { cutAnswerAfter: 9_000_000 } : undefined);
+  expect((await readAll(store, 'large')).equals(large)).toBe(true);
+  await store.close();
+  await proxy.stop();
+}, 60_000);
+
+test('distinguishes bad credentials, a missing bucket and an unreachable server', async () => {
+  const refused = async (more: Partial<StoreConnectionConfig>) => {
+    const store = await open('wrong', more);
+    const error = await listed(store).catch((each: unknown) => each);
+    await store.close();
+    return error;
+  };
+  const other = generateKeyPairSync('rsa', { modulusLength: 2048 }).privateKey.export({ type: 'pkcs8', format: 'pem' });
+  const key = JSON.stringify({ ...account, private_key: other });
+  expect(await refused({ credentials: { kind: 'google', key } })).toMatchObject({
+    reason: 'store-credentials-refused',
+    next: expect.stringContaining('--overwrite --credentials-file FILE'),
+  });
+  expect(await refused({ url: 'gs://another' })).toMatchObject({ reason: 'store-bucket-missing' });
+  const endpoint = 'http://127.0.0.1:9';
+  expect(await refused({ options: { endpoint } })).toMatchObject({ reason: 'store-unreachable' });
+}, 60_000);
+
+describe('credentials', () => {
+  const work = temporaryFolder();
+
+  test('come from a file on the node, which is reread when renewed', async () => {
+    const path = join(work, 'key.json');
+    writeFileSync(path, JSON.stringify({ ...account, private_key: 'none' }));
+    const store = await open('file', { credentials: { kind: 'node-file', path } });
+    await expect(listed(store)).rejects.toMatchObject({ reason: 'store-credentials-missing' });
+    writeFileSync(path, credentials.key);
+    expect(await listed(store)).toEqual([]);
+    await store.close();
+  });
+
+  test('are exchanged for an access token at the token server named in the key', async () => {
+    const claims: unknown[] = [];
+    await using server = createServer((request, answer) => {
+      void text(request).then((body) => {
+        const assertion = new URLSearchParams(body).get('assertion') ?? '';
+        claims.push(JSON.parse(Buffer.from(assertion.split('.')[1] ?? '', 'base64url').toString()));
+        const [status, reply] = isLetIn(assertion)
+          ? [200, { access_token: 'exchanged', expires_in: 3600 }]
+          : [400, { error: 'invalid_grant', error_description: 'Invalid JWT Signature.' }];
+        answer
+          .writeHead(status, { 'content-type': 'application/json', connection: 'close' })
+          .end(JSON.stringify(reply));
+      });
+    });
+    await listenLocally(server);
+    const list = async (port: number, secret = privateKey) => {
+      const pem = secret.export({ type: 'pkcs8', format: 'pem' });
+      const key = JSON.stringify({ ...account, private_key: pem, token_uri: `http://127.0.0.1:${port}/token` });
+      const store = await open('exchange', { credentials: { kind: 'google', key } });
+      return await listed(store)
+        .then(() => listed(store))
+        .finally(() => store.close());
+    };
+    const { port } = server.address() as AddressInfo;
+    expect(await list(port)).toEqual([]);
+    expect(google.asked.at(-1)?.authorization).toBe('Bearer exchanged');
+    expect(claims).toMatchObject([{ iss: account.client_email, scope: expect.stringContaining('devstorage') }]);
+    await expect(list(port, generateKeyPairSync('rsa', { modulusLength: 2048 }).privateKey)).rejects.toMatchObject({
+      reason: 'store-credentials-refused',
+      why: expect.stringContaining('Invalid JWT Signature'),
+    });
+    await expect(list(await freePort())).rejects.toMatchObject({
+      reason: 'store-unreachable',
+      why: expect.stringContaining("Google's token server"),
+    });
+  }, 60_000);
+
+  test('default to the identity of the machine or pod', async () => {
+    const metadata = createServer((request, answer) => {
+      const isToken = request.url?.startsWith('/computeMetadata/v1/instance/service-accounts/default/token') === true;
+      const token = JSON.stringify({ access_token: 'of-the-machine', expires_in: 3600, token_type: 'Bearer' });
+      answer
+        .writeHead(200, { 'metadata-flavor': 'Google', 'content-type': 'application/json' })
+        .end(isToken ? token : '{}');
+    });
+    const port = await listenLocally(metadata);
+    process.env = { PATH: environment['PATH'], HOME: work, GCE_METADATA_HOST: `127.0.0.1:${port}` };
+    process.env['METADATA_SERVER_DETECTION'] = 'assume-present';
+    const definition = { url: 'gs://etcd/machine', options: { endpoint: google.endpoint } };
+    const store = await openStore(definition, { signal: never, onNode: true });
+    expect(await listed(store)).toEqual([]);
+    expect(google.asked.at(-1)?.authorization).toBe('Bearer of-the-machine');
+    await store.close();
+    metadata.closeAllConnections();
+    metadata.close();
+  });
+});
