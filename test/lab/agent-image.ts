@@ -24,8 +24,8 @@ const nsenterPath = '/usr/bin/nsenter';
  * Maps the image's own files to their sources in dist/, which `npm run build` creates.
  * @throws {Failure} `not-built` without dist/
  */
-export async function agentFiles(): Promise<readonly ImageEntry[]> {
-  const dist = join(checkout, 'dist/program');
+export async function agentFiles(builtCheckout = checkout): Promise<readonly ImageEntry[]> {
+  const dist = join(builtCheckout, 'dist/program');
   const names = await listProgramFiles(dist).catch((): string[] => []);
   if (!names.includes('kubectl-etcd-agent.cjs')) {
     throw new Failure({ reason: 'not-built', what: `the agent is missing from ${dist}`, next: 'npm run build' });
