@@ -7,7 +7,7 @@ import type { Plan } from '../../../core/cluster/operation/plan.ts';
 import { renderPhaseTable } from '../../operation/plan-parts.ts';
 import type { PlanText } from '../../operation/propose.ts';
 import { joinMessageLines } from '../../report/text.ts';
-import { describeLeftOut } from '../restore/node-selection.ts';
+import { describeLeftOut } from '../restore/left-out.ts';
 import { type DataCopy, describeCopy } from './copies.ts';
 import type { SharedKeys } from './keys.ts';
 import { manifestPathOf } from './manifests.ts';

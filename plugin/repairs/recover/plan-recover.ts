@@ -33,7 +33,7 @@ import { desiredPeerUrls } from '../readdress/moves.ts';
 import { excludedMachineAdvice, controlPlaneStartPhases } from '../restore/api-server-nodes.ts';
 import { workloadsWithStashPaths, type RestorableNode } from '../restore/restorable-node.ts';
 import { fencePhase, controlPlaneStopPhases } from '../restore/stop-and-fence.ts';
-import { leftOutFollowUp, nodesToFence } from '../restore/node-selection.ts';
+import { leftOutFollowUp, nodesToFence } from '../restore/left-out.ts';
 import { strandedPodAdvice } from '../restore/stranded-pods.ts';
 import { laterUpgradeStep } from './older-members.ts';
 import type { RecoveryInput } from './refusals.ts';

@@ -24,7 +24,8 @@ import {
 import { tooOldRefusal } from '../../safety/version-guards.ts';
 import { walMountPointRefusals, hasUneditableFlags, uneditableFlagsRefusal } from '../member/check-rejoin.ts';
 import { excludedMachines, nodesByRole } from '../restore/api-server-nodes.ts';
-import { selectNodes, type ExcludedNode } from '../restore/node-selection.ts';
+import type { ExcludedNode } from '../restore/left-out.ts';
+import { selectNodes } from '../restore/node-selection.ts';
 import { toRestorableNode, type RestorableNode } from '../restore/restorable-node.ts';
 import { chooseRecoveryRevisionBump, type RevisionBump } from './revision-bump.ts';
 

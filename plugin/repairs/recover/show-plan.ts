@@ -10,7 +10,7 @@ import { joinWithNewlines } from '../../report/text.ts';
 import { formatSize } from '../../report/units.ts';
 import { imageEvictionWarnings } from '../image-risk.ts';
 import { describeMixedVersions } from '../mixed-versions.ts';
-import { nodesToFence, describeLeftOut } from '../restore/node-selection.ts';
+import { nodesToFence, describeLeftOut } from '../restore/left-out.ts';
 import { uncomparedData } from './method.ts';
 import { raisedVersionLines, restoreMethodLines } from './older-members.ts';
 import type { RecoveryInput } from './refusals.ts';

@@ -29,7 +29,7 @@ import {
   withGuardRecorded,
 } from '../../operation/plan-parts.ts';
 import { excludedMachineAdvice, controlPlaneStartPhases, type ClusterScaleDown } from './api-server-nodes.ts';
-import { type ExcludedNode, leftOutFollowUp, nodesToFence } from './node-selection.ts';
+import { type ExcludedNode, leftOutFollowUp, nodesToFence } from './left-out.ts';
 import { publishPhase, type Publication } from './new-control-plane.ts';
 import {
   stepsOnEachNode,

@@ -22,7 +22,7 @@ import { clusterApiPauseAdvice } from '../cluster-api.ts';
 import { imageEvictionWarnings } from '../image-risk.ts';
 import { describeMixedVersions } from '../mixed-versions.ts';
 import type { Publication } from './new-control-plane.ts';
-import { describeLeftOut } from './node-selection.ts';
+import { describeLeftOut } from './left-out.ts';
 import type { RestorableNode } from './restorable-node.ts';
 import type { SnapshotClusterMatch } from '../../snapshot-source/snapshot-origin.ts';
 

@@ -8,7 +8,7 @@ import { type Workload, isControlPlane, isEtcd } from '../../../core/cluster/ope
 import type { FormerMember } from '../../../core/base/protocol/former-members.ts';
 import { createPhase, mutatingPhaseOptions, type PhaseSteps } from '../../operation/plan-parts.ts';
 import { nodesUnsafeToRollBack } from '../../safety/start-guard.ts';
-import { type ExcludedNode, nodesToFence } from './node-selection.ts';
+import { type ExcludedNode, nodesToFence } from './left-out.ts';
 import {
   stepsOnEachNode,
   readinessUrlOf,

@@ -1,7 +1,7 @@
 import { advise } from '../../../core/base/errors/failure.ts';
 import type { Plan } from '../../../core/cluster/operation/plan.ts';
 import { isApiServer } from '../../../core/cluster/operation/workload.ts';
-import type { ExcludedNode } from './node-selection.ts';
+import type { ExcludedNode } from './left-out.ts';
 import type { RestorableNode } from './restorable-node.ts';
 
 /**

@@ -6,8 +6,8 @@ import { Failure } from '../../../../core/base/errors/failure.ts';
 import type { NodeState } from '../../../../core/cluster/operation/messages.ts';
 import type { Reason } from '../../../../core/base/errors/reasons.ts';
 import { unfencedWarnings } from '../../../../plugin/operation/fences.ts';
+import { describeLeftOut } from '../../../../plugin/repairs/restore/left-out.ts';
 import {
-  describeLeftOut,
   selectNodes,
   parseNodeSelection,
   type NodeSelectionFlags,
