@@ -1,4 +1,5 @@
 /** Decides which backups a history search still needs to read. Pure. */
+import type { SnapshotManifest } from '../../../core/data/snapshot/manifest.ts';
 import type { StoredBackupChainFile } from '../../stores/catalog/catalog.ts';
 import { findObjectKeyInTimeline, type ObjectIdentifier } from './named-object.ts';
 import type { KeyHistoryTimeline, KeyVersion } from './timeline.ts';
@@ -6,9 +7,11 @@ import { deletionsSince } from './versions.ts';
 
 /** The data that a search still needs: older changes, the full state at a revision, or both. */
 interface HistoryGap {
+  /** Whether older changes are needed. */
   readonly changes: boolean;
   /** All changes after this revision are known. */
   readonly knownAfter?: number | undefined;
+  /** The revision whose full state is needed, if any. */
   readonly stateAt: number | undefined;
 }
 export type MissingHistory = HistoryGap | 'nothing';
@@ -43,48 +46,99 @@ interface BackupSelection {
   readonly maxBatchSize: number;
 }
 
-/** The next backups to read: several increments, or one full backup. */
+/**
+ * The next backups to read: several increments, or one full backup. Empty if no backup can fill the gap.
+ * @param unreadBackups newest first.
+ */
 export function nextBackupsToSearch(
   unreadBackups: ReadonlySet<StoredBackupChainFile>,
-  { timeline, sinceMs, missingHistory, maxBatchSize }: BackupSelection,
+  selection: BackupSelection,
 ): StoredBackupChainFile[] {
-  const { stateAt = -1, knownAfter = Infinity } = missingHistory;
-  const backups = [...unreadBackups];
-  const getBackupTimeMs = ({ manifest }: StoredBackupChainFile) => Date.parse(manifest.time);
-  const baseBackup = backups.find(({ manifest }) => manifest.increment === undefined && manifest.revision <= stateAt);
-  const baseRevision = Math.max(baseBackup?.manifest.revision ?? 0, timeline.baseAt(stateAt)?.span.to ?? 0);
-  const addsHistory = (backup: StoredBackupChainFile) => {
-    const { increment, revision } = backup.manifest;
-    const isKnown = increment
-      ? increment.from >= knownAfter
-      : getBackupTimeMs(backup) > timeline.timeOf(knownAfter).beforeMs + compactionWindowMs;
-    const mayHaveRecentChanges = missingHistory.changes && getBackupTimeMs(backup) >= sinceMs && !isKnown;
-    if (increment !== undefined) {
-      const leadsToState = increment.from < stateAt && revision > baseRevision;
-      return (mayHaveRecentChanges || leadsToState) && !timeline.covers(increment.from, revision, 'without logs');
+  const { timeline, missingHistory, maxBatchSize } = selection;
+  const { stateAt } = missingHistory;
+  const wantedState = stateAt === undefined ? undefined : locateState(stateAt, unreadBackups, timeline);
+  const increments: StoredBackupChainFile[] = [];
+  for (const backup of unreadBackups) {
+    if (increments.length >= maxBatchSize) break;
+    const { manifest } = backup;
+    if (manifest.increment !== undefined) {
+      if (isIncrementUseful(manifest, manifest.increment.from, selection, wantedState)) increments.push(backup);
+    } else if (mayHaveMissingChanges(manifest, selection) || mayHaveStateInHistory(manifest, selection)) {
+      // Read the increments collected so far before a full backup, because they may make it unnecessary.
+      return increments.length > 0 ? increments : [backup];
     }
-    if (mayHaveRecentChanges && !timeline.covers(revision - 1, revision)) return true;
-    if (
-      stateAt < 0 ||
-      missingHistory.changes ||
-      revision <= stateAt ||
-      timeline.covers(stateAt, revision, 'without logs')
-    ) {
-      return false;
-    }
-    return getBackupTimeMs(backup) <= timeline.timeOf(stateAt).beforeMs + compactionWindowMs;
-  };
-  const batch: StoredBackupChainFile[] = [];
-  for (const backup of backups) {
-    if (batch.length >= maxBatchSize) break;
-    if (!addsHistory(backup)) continue;
-    // Read the increments collected so far before a full backup, because they may make it unnecessary.
-    if (backup.manifest.increment === undefined) return batch.length > 0 ? batch : [backup];
-    batch.push(backup);
   }
-  return batch.length === 0 && baseBackup !== undefined && baseBackup.manifest.revision === baseRevision
-    ? [baseBackup]
-    : batch;
+  if (increments.length > 0) return increments;
+  return wantedState?.unreadBase === undefined ? [] : [wantedState.unreadBase];
+}
+
+/** The state at a revision is put together from an earlier full state, the base, and the changes since then. */
+interface WantedState {
+  readonly revision: number;
+  /** The revision of the closest base. Without one, this is 0, at which etcd was empty. */
+  readonly baseRevision: number;
+  /** The full backup that has this base, if we haven't read it yet. */
+  readonly unreadBase: StoredBackupChainFile | undefined;
+}
+
+function locateState(
+  revision: number,
+  unreadBackups: ReadonlySet<StoredBackupChainFile>,
+  timeline: KeyHistoryTimeline,
+): WantedState {
+  const knownBaseRevision = timeline.baseAt(revision)?.span.to ?? 0;
+  const fullBackup = [...unreadBackups].find(
+    ({ manifest }) => manifest.increment === undefined && manifest.revision <= revision,
+  );
+  if (fullBackup === undefined || fullBackup.manifest.revision < knownBaseRevision) {
+    return { revision, baseRevision: knownBaseRevision, unreadBase: undefined };
+  }
+  return { revision, baseRevision: fullBackup.manifest.revision, unreadBase: fullBackup };
+}
+
+/** Whether a backup may have changes from the period that the user asked about. */
+function isInSearchedPeriod({ time }: SnapshotManifest, { missingHistory, sinceMs }: BackupSelection): boolean {
+  return missingHistory.changes && Date.parse(time) >= sinceMs;
+}
+
+/** Whether an increment has unread changes that lead to the wanted state, or that are in the searched period. */
+function isIncrementUseful(
+  manifest: SnapshotManifest,
+  fromRevision: number,
+  selection: BackupSelection,
+  wantedState: WantedState | undefined,
+): boolean {
+  const { timeline, missingHistory } = selection;
+  const { knownAfter } = missingHistory;
+  if (timeline.covers(fromRevision, manifest.revision, 'without logs')) return false;
+  const leadsToState =
+    wantedState !== undefined && fromRevision < wantedState.revision && manifest.revision > wantedState.baseRevision;
+  const areChangesKnown = knownAfter !== undefined && fromRevision >= knownAfter;
+  return leadsToState || (isInSearchedPeriod(manifest, selection) && !areChangesKnown);
+}
+
+/** Whether a full backup may have changes in the searched period that no other source has shown. */
+function mayHaveMissingChanges(manifest: SnapshotManifest, selection: BackupSelection): boolean {
+  const { timeline, missingHistory } = selection;
+  const { knownAfter } = missingHistory;
+  if (!isInSearchedPeriod(manifest, selection)) return false;
+  if (timeline.covers(manifest.revision - 1, manifest.revision)) return false;
+  return knownAfter === undefined || mayBeUncompacted(knownAfter, manifest, timeline);
+}
+
+/** Whether a full backup from after the wanted revision may still have that revision's state in its history. */
+function mayHaveStateInHistory(manifest: SnapshotManifest, { timeline, missingHistory }: BackupSelection): boolean {
+  const { stateAt, changes } = missingHistory;
+  // While changes are missing too, `mayHaveMissingChanges` alone picks the full backups.
+  if (stateAt === undefined || changes) return false;
+  if (manifest.revision <= stateAt) return false;
+  if (timeline.covers(stateAt, manifest.revision, 'without logs')) return false;
+  return mayBeUncompacted(stateAt, manifest, timeline);
+}
+
+/** Whether a backup was taken early enough that etcd may not have compacted the revision yet. */
+function mayBeUncompacted(revision: number, { time }: SnapshotManifest, timeline: KeyHistoryTimeline): boolean {
+  return Date.parse(time) <= timeline.timeOf(revision).beforeMs + compactionWindowMs;
 }
 
 /**
@@ -100,7 +154,8 @@ export function missingForVersions(
   identifier: ObjectIdentifier,
   sinceMs: number,
 ): MissingHistory {
-  const versions = timeline.versionsOf(findObjectKeyInTimeline(timeline, identifier) ?? '');
+  const key = findObjectKeyInTimeline(timeline, identifier);
+  const versions = key === undefined ? [] : timeline.versionsOf(key);
   const [oldestVersion] = versions;
   // Compaction keeps an object's latest version. If that version predates etcd's remaining history, the object didn't
   // change in between.
