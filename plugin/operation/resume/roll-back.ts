@@ -20,10 +20,15 @@ import { describeComponents, reportUnfinished, type Rollback } from '../report.t
 import { openOperationOnAgents, startRollback } from '../session.ts';
 import { describeStops } from '../stakes.ts';
 import { describeEarlierRollback, isAlreadyRolledBack } from './already-ended.ts';
-import { assertOperationOpen, findOperation, isPastPreparation } from './find-operation.ts';
-import { fetchOwnOperation, type MergedOperation } from './merged-operation.ts';
+import { assertNodesReachable, assertOperationOpen, findOperation, isPastPreparation } from './find-operation.ts';
+import {
+  fetchOwnOperation,
+  type MergedOperation,
+  nodesNeededToRollBack,
+  skippableUnreachableNodes,
+} from './merged-operation.ts';
 import { assertSafeToContinue } from './safe-to-continue.ts';
-import { assertCanRollBack, assertRollbackKeepsQuorum } from './ways.ts';
+import { quorumLossRefusal, rollbackRefusal } from './refusals.ts';
 import { mayHaveServedNewData, restrictPlanToNodes } from './without-dead.ts';
 
 export interface RollbackOptions {
@@ -39,10 +44,21 @@ export async function checkRollback(
   { connection, dead, force }: RollbackOptions,
   signal: AbortSignal,
 ): Promise<string[]> {
-  const skippedNodes = assertCanRollBack(operation, { force }, dead);
+  assertOperationOpen(operation);
+  const neededNodes = nodesNeededToRollBack(operation);
+  assertNodesReachable(operation, {
+    dead,
+    neededNodes,
+    adviceIfLost: (nodes) => `the same command with --dead ${nodes.join(',')}`,
+  });
+  const refusal = rollbackRefusal(operation, { deadNodes: dead, force });
+  if (refusal !== undefined) throw refusal;
   if (isPastPreparation(operation)) await assertSafeToContinue(connection, operation, signal);
-  if (!force) await assertRollbackKeepsQuorum(operation, () => inspect(connection, ['state'], { signal }), signal);
-  return skippedNodes;
+  if (!force) {
+    const quorumLoss = await quorumLossRefusal(operation, () => inspect(connection, ['state'], { signal }), signal);
+    if (quorumLoss !== undefined) throw quorumLoss;
+  }
+  return skippableUnreachableNodes(operation, neededNodes, dead);
 }
 
 /** What undoing a step does, if the user would notice. */

@@ -35,7 +35,7 @@ import {
   nodesNeededToResume,
 } from './merged-operation.ts';
 import { assertSafeToContinue } from './safe-to-continue.ts';
-import { assertCanResume, lostConsentWarning, nothingToResumeRefusal } from './ways.ts';
+import { lostConsentWarning, nothingToResumeRefusal, resumeRefusal } from './refusals.ts';
 import { planWithoutDeadNodes, deadNodeAdvice } from './without-dead.ts';
 
 interface ResumeRequest {
@@ -98,7 +98,8 @@ async function draftResume({ id, dead: deadNodes = [] }: ResumeRequest, sources:
   // A plan that was only prepared may be stale, unless nothing was written since. Only the user can accept that risk.
   const isOnlyPrepared = !isPastPreparation(operation);
   const isUnchanged = isOnlyPrepared && (await isSafetySnapshotCurrent(connection, operation, signal));
-  assertCanResume(operation, deadNodes, isUnchanged);
+  const refusal = resumeRefusal(operation, { deadNodes, isUnchanged });
+  if (refusal !== undefined) throw refusal;
   if (isOnlyPrepared && !isUnchanged && sources.consent.isStrict === true) {
     throw nothingToResumeRefusal(operation.plan, deadNodes);
   }

@@ -3,7 +3,7 @@
  * surviving journals.
  */
 import { inLines, type Message } from '../../../core/base/errors/advice.ts';
-import { advise, refusalFailure } from '../../../core/base/errors/failure.ts';
+import { advise, refusalFailure, type Failure } from '../../../core/base/errors/failure.ts';
 import type { ClusterIdentity } from '../../../core/cluster/operation/identity.ts';
 import {
   allSteps,
@@ -35,12 +35,11 @@ export function planWithoutDeadNodes(
   states: StepStates,
   cutOffNodes: readonly string[] = [],
 ): Plan {
+  const refusal = withoutDeadNodesRefusal(plan, deadNodes, states);
+  if (refusal !== undefined) throw refusal;
   const survivors = plan.nodes.filter((node) => !deadNodes.includes(node));
   const survivorPlan = restrictPlanToNodes(plan, survivors);
-  assertRestore(plan, deadNodes);
-  assertPrepared(survivorPlan, deadNodes, states);
   const deadMembers = plannedMembersOnNodes(plan, deadNodes);
-  assertQuorum(plan, survivors, deadNodes, states);
   const firstSurvivor = survivors[0] ?? '';
   const machineOf = (node: string) => nodeAtUrls(node, plannedMembersOnNodes(plan, [node])[0]?.peerUrls);
   const version = (plan.version ?? 1) + 1;
@@ -152,9 +151,23 @@ export function mayHaveServedNewData(
   return earlierSteps.every(({ id, node }) => deadNodes.includes(node) || steps.get(id) === 'done');
 }
 
-function assertRestore({ id, kind }: Plan, deadNodes: readonly string[]): void {
-  if (kind === 'restore') return;
-  throw refusalFailure({
+/** The reason why the plan can't continue without the dead nodes. Undefined if it can. */
+export function withoutDeadNodesRefusal(
+  plan: Plan,
+  deadNodes: readonly string[],
+  states: StepStates,
+): Failure | undefined {
+  const survivors = plan.nodes.filter((node) => !deadNodes.includes(node));
+  return (
+    allNodesNeededRefusal(plan, deadNodes) ??
+    notPreparedRefusal(restrictPlanToNodes(plan, survivors), deadNodes, states) ??
+    noQuorumLeftRefusal(plan, survivors, deadNodes, states)
+  );
+}
+
+function allNodesNeededRefusal({ id, kind }: Plan, deadNodes: readonly string[]): Failure | undefined {
+  if (kind === 'restore') return undefined;
+  return refusalFailure({
     reason: 'all-nodes-needed',
     what: `operation ${id} cannot continue without ${deadNodes.join(', ')}: only a restore can continue without some of its nodes`,
     next: inLines(deadNodeAdvice(id, deadNodes)),
@@ -169,11 +182,11 @@ export function deadNodeAdvice(id: string, deadNodes: readonly string[]): Messag
   ];
 }
 
-function assertPrepared(survivorPlan: Plan, deadNodes: readonly string[], states: StepStates): void {
+function notPreparedRefusal(survivorPlan: Plan, deadNodes: readonly string[], states: StepStates): Failure | undefined {
   const preparationSteps = survivorPlan.phases.filter(({ touches }) => touches !== true).flatMap(({ steps }) => steps);
-  if (preparationSteps.every(({ id }) => states.get(id) === 'done')) return;
+  if (preparationSteps.every(({ id }) => states.get(id) === 'done')) return undefined;
   const deadNodeList = deadNodes.join(',');
-  throw refusalFailure({
+  return refusalFailure({
     reason: 'not-prepared',
     what: `operation ${survivorPlan.id} was interrupted before all nodes were prepared, so it cannot be resumed without ${deadNodeList}`,
     next: advise`$ ${`kubectl etcd operation rollback ${survivorPlan.id} --dead ${deadNodeList}`}; then restore again, with --dead ${deadNodeList}`,
@@ -184,19 +197,19 @@ function assertPrepared(survivorPlan: Plan, deadNodes: readonly string[], states
  * Refuses unless a majority of the members survive. The restored data lists every member of the plan, so a majority is
  * needed both to serve and to remove the dead members.
  */
-function assertQuorum(
+function noQuorumLeftRefusal(
   plan: Plan,
   survivors: readonly string[],
   deadNodes: readonly string[],
   states: StepStates,
-): void {
+): Failure | undefined {
   const removedMembers = allSteps(plan).flatMap(({ id, does }) =>
     does.kind === 'member-remove' && states.get(id) === 'done' ? [does.member] : [],
   );
   const memberCount = plannedMembers(plan).length - removedMembers.length;
-  if (survivors.length >= Math.floor(memberCount / 2) + 1) return;
+  if (survivors.length >= Math.floor(memberCount / 2) + 1) return undefined;
   const deadNodeList = deadNodes.join(',');
-  throw refusalFailure({
+  return refusalFailure({
     reason: 'no-quorum-left',
     what: `without ${deadNodes.join(', ')} the new cluster has no quorum: it needs a majority of its ${memberCount} members`,
     next: inLines([

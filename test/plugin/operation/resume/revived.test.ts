@@ -1,12 +1,7 @@
 import { expect, test } from '@jest/globals';
-import { catchFailure } from '../../../../core/base/errors/failure.ts';
 import type { Plan } from '../../../../core/cluster/operation/plan.ts';
 import { operationStateOf } from '../../../../core/cluster/operation/state.ts';
-import {
-  assertCanResume,
-  assertCanRollBack,
-  assertRollbackKeepsQuorum,
-} from '../../../../plugin/operation/resume/ways.ts';
+import { quorumLossRefusal, resumeRefusal, rollbackRefusal } from '../../../../plugin/operation/resume/refusals.ts';
 import { planRestore } from '../../../../plugin/repairs/restore/plan-restore.ts';
 import { journalsOf, planOf } from '../../../core/cluster/operation/plans.ts';
 import { clusterWith } from '../../cluster/clusters.ts';
@@ -41,7 +36,7 @@ test.each([
   const plan = { ...planRestore(factsOf(up)), beganWithoutQuorum };
   const state = { ...operationStateOf(plan, new Map()), ...progress };
   const inspect = () => Promise.resolve(clusterWith({ nodeStates, unreachableNodes: new Map() }));
-  const refusal = await catchFailure(assertRollbackKeepsQuorum({ plan, state }, inspect, signal).then(() => undefined));
+  const refusal = await quorumLossRefusal({ plan, state }, inspect, signal);
   expect(refusal?.reason).toBe(reason);
 });
 
@@ -52,9 +47,7 @@ test('waits for the end of an election', async () => {
     Promise.resolve(clusterWith({ nodeStates: answers.shift() ?? up, unreachableNodes: new Map() }));
   const plan = { ...planRestore(factsOf(up)), beganWithoutQuorum: true };
   const state = { ...operationStateOf(plan, new Map()), touched: true };
-  await expect(assertRollbackKeepsQuorum({ plan, state }, inspect, signal)).rejects.toMatchObject({
-    reason: 'would-lose-quorum',
-  });
+  expect(await quorumLossRefusal({ plan, state }, inspect, signal)).toMatchObject({ reason: 'would-lose-quorum' });
 });
 
 function openOperation(plan: Plan, words: Record<string, string>) {
@@ -64,16 +57,15 @@ function openOperation(plan: Plan, words: Record<string, string>) {
 }
 
 test('refuses to resume an operation that was abandoned on one node', () => {
-  const resume = (n2: string) => () =>
-    assertCanResume(openOperation(planOf('stop!: n1 n2'), { n1: 'stop done', n2 }), []);
-  expect(resume('stop begun')).not.toThrow();
-  expect(resume('closed abandoned')).toThrow('was abandoned on n2');
+  const refusalIf = (n2: string) => resumeRefusal(openOperation(planOf('stop!: n1 n2'), { n1: 'stop done', n2 }));
+  expect(refusalIf('stop begun')).toBeUndefined();
+  expect(refusalIf('closed abandoned')?.what).toContain('was abandoned on n2');
 });
 
 test('refuses to roll back a rejoin once the old member has left the cluster', () => {
   const steps = [{ id: 'remove.n1', node: 'n1', does: { kind: 'member-remove' } }];
   const plan = { ...planOf('remove!: n1'), kind: 'rejoin', phases: [{ name: 'remove', touches: true, steps }] };
-  const rollBack = (n1: string) => () => assertCanRollBack(openOperation(plan as Plan, { n1 }), { force: true }, []);
-  expect(rollBack('remove failed')).not.toThrow();
-  expect(rollBack('remove done')).toThrow('the old member has left');
+  const refusalIf = (n1: string) => rollbackRefusal(openOperation(plan as Plan, { n1 }), { force: true });
+  expect(refusalIf('remove failed')).toBeUndefined();
+  expect(refusalIf('remove done')?.what).toContain('the old member has left');
 });
