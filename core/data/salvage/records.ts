@@ -2,6 +2,7 @@ import { crc32 } from 'node:zlib';
 import type { RandomAccessSource } from '../../base/files/source.ts';
 import { isInRange, type KeyRange } from '../wal/request.ts';
 import { blockBytes, DiskBackedBuffer, type BlockCache } from './block-cache.ts';
+import { KeyInternTable } from './key-intern-table.ts';
 import { DiskBackedNumberList } from './numbers.ts';
 
 /** One change of one key. Its value stays in the file where it was found. */
@@ -43,7 +44,29 @@ export function hashKeyValue(key: Uint8Array | string, value?: Uint8Array): numb
   return value.length === 0 ? keyHash : crc32(value, keyHash);
 }
 
+/** Divides `blockBytes`, so a row never spans two blocks. */
 const rowBytes = 64;
+
+/** Where each field of a change begins in its row, in bytes. */
+const fieldOffset = {
+  main: 0,
+  create: 8,
+  lease: 16,
+  offset: 24,
+  sub: 32,
+  key: 36,
+  version: 40,
+  lengthBytes: 44,
+  hash: 48,
+  flags: 52,
+  trees: 54,
+  file: 56,
+} as const satisfies Record<keyof MvccChangeRecord, number>;
+
+/** Where a change's row begins in its block. */
+function rowStartOf(id: number): number {
+  return (id * rowBytes) % blockBytes;
+}
 
 /** Every change that was found, packed into rows. */
 export class ChangeTable {
@@ -78,43 +101,43 @@ export class ChangeTable {
   }
 
   set(id: number, change: MvccChangeRecord): void {
-    const view = this.#rows.blockAt(id * rowBytes, true).view;
-    const rowStart = (id * rowBytes) % blockBytes;
-    view.setFloat64(rowStart, change.main);
-    view.setFloat64(rowStart + 8, change.create);
-    view.setBigInt64(rowStart + 16, change.lease);
-    view.setFloat64(rowStart + 24, change.offset);
-    view.setUint32(rowStart + 32, change.sub);
-    view.setUint32(rowStart + 36, change.key);
-    view.setUint32(rowStart + 40, change.version);
-    view.setUint32(rowStart + 44, change.lengthBytes);
-    view.setUint32(rowStart + 48, change.hash);
-    view.setUint16(rowStart + 52, change.flags);
-    view.setUint16(rowStart + 54, change.trees);
-    view.setUint16(rowStart + 56, change.file);
+    const view = this.#blockOf(id, { markDirty: true });
+    const rowStart = rowStartOf(id);
+    view.setFloat64(rowStart + fieldOffset.main, change.main);
+    view.setFloat64(rowStart + fieldOffset.create, change.create);
+    view.setBigInt64(rowStart + fieldOffset.lease, change.lease);
+    view.setFloat64(rowStart + fieldOffset.offset, change.offset);
+    view.setUint32(rowStart + fieldOffset.sub, change.sub);
+    view.setUint32(rowStart + fieldOffset.key, change.key);
+    view.setUint32(rowStart + fieldOffset.version, change.version);
+    view.setUint32(rowStart + fieldOffset.lengthBytes, change.lengthBytes);
+    view.setUint32(rowStart + fieldOffset.hash, change.hash);
+    view.setUint16(rowStart + fieldOffset.flags, change.flags);
+    view.setUint16(rowStart + fieldOffset.trees, change.trees);
+    view.setUint16(rowStart + fieldOffset.file, change.file);
   }
 
   get(id: number): MvccChangeRecord {
-    const view = this.#rows.blockAt(id * rowBytes).view;
-    const rowStart = (id * rowBytes) % blockBytes;
+    const view = this.#blockOf(id);
+    const rowStart = rowStartOf(id);
     return {
-      main: view.getFloat64(rowStart),
-      create: view.getFloat64(rowStart + 8),
-      lease: view.getBigInt64(rowStart + 16),
-      offset: view.getFloat64(rowStart + 24),
-      sub: view.getUint32(rowStart + 32),
-      key: view.getUint32(rowStart + 36),
-      version: view.getUint32(rowStart + 40),
-      lengthBytes: view.getUint32(rowStart + 44),
-      hash: view.getUint32(rowStart + 48),
-      flags: view.getUint16(rowStart + 52),
-      trees: view.getUint16(rowStart + 54),
-      file: view.getUint16(rowStart + 56),
+      main: view.getFloat64(rowStart + fieldOffset.main),
+      create: view.getFloat64(rowStart + fieldOffset.create),
+      lease: view.getBigInt64(rowStart + fieldOffset.lease),
+      offset: view.getFloat64(rowStart + fieldOffset.offset),
+      sub: view.getUint32(rowStart + fieldOffset.sub),
+      key: view.getUint32(rowStart + fieldOffset.key),
+      version: view.getUint32(rowStart + fieldOffset.version),
+      lengthBytes: view.getUint32(rowStart + fieldOffset.lengthBytes),
+      hash: view.getUint32(rowStart + fieldOffset.hash),
+      flags: view.getUint16(rowStart + fieldOffset.flags),
+      trees: view.getUint16(rowStart + fieldOffset.trees),
+      file: view.getUint16(rowStart + fieldOffset.file),
     };
   }
 
   mainOf(id: number): number {
-    return this.#rows.blockAt(id * rowBytes).view.getFloat64((id * rowBytes) % blockBytes);
+    return this.#blockOf(id).getFloat64(rowStartOf(id) + fieldOffset.main);
   }
 
   /** Orders changes by revision. */
@@ -123,7 +146,12 @@ export class ChangeTable {
   }
 
   #subRevisionOf(id: number): number {
-    return this.#rows.blockAt(id * rowBytes).view.getUint32(((id * rowBytes) % blockBytes) + 32);
+    return this.#blockOf(id).getUint32(rowStartOf(id) + fieldOffset.sub);
+  }
+
+  /** The block that holds a change's row. It is valid until any other block is requested. */
+  #blockOf(id: number, options?: { readonly markDirty: boolean }): DataView {
+    return this.#rows.blockAt(id * rowBytes, options?.markDirty).view;
   }
 
   /** The key's ID. IDs start at 0, in order of first use. */
@@ -151,69 +179,5 @@ export class ChangeTable {
   async valueOf({ file, offset, lengthBytes }: MvccChangeRecord, target?: Buffer): Promise<Buffer> {
     const source = this.#files[file];
     return source === undefined || lengthBytes === 0 ? Buffer.alloc(0) : await source.read(offset, lengthBytes, target);
-  }
-}
-
-/** Numbers keys from 0, in the order in which they are first seen. Names have one character per byte. */
-export class KeyInternTable {
-  readonly #cache: BlockCache;
-  readonly #names: DiskBackedBuffer;
-  /** For each key, the offset in `#names` at which its name ends. */
-  readonly #nameEndOffsets: DiskBackedNumberList;
-  /** A hash table with linear probing. Each slot is a key's number plus 1, followed by the hash of its name. */
-  #slots: DiskBackedNumberList;
-  #slotCount = 1024;
-
-  constructor(cache: BlockCache) {
-    this.#cache = cache;
-    this.#names = new DiskBackedBuffer(cache);
-    this.#nameEndOffsets = new DiskBackedNumberList(cache);
-    this.#slots = new DiskBackedNumberList(cache);
-  }
-
-  get count(): number {
-    return this.#nameEndOffsets.length;
-  }
-
-  nameOf(keyId: number): string {
-    return this.#names.text(this.#nameEndOffsets.get(keyId - 1) ?? 0, this.#nameEndOffsets.get(keyId) ?? 0);
-  }
-
-  keyOf(name: string): number {
-    const hash = crc32(name);
-    let slot = hash % this.#slotCount;
-    for (; this.#keyIdInSlot(slot) >= 0; slot = (slot + 1) % this.#slotCount) {
-      if (this.#slots.get(2 * slot + 1) === hash && this.nameOf(this.#keyIdInSlot(slot)) === name) {
-        return this.#keyIdInSlot(slot);
-      }
-    }
-    const [keyId, start] = [this.count, this.#nameEndOffsets.last ?? 0];
-    this.#names.write(start, Buffer.from(name, 'latin1'));
-    this.#nameEndOffsets.push(start + name.length);
-    this.#fillSlot(slot, keyId, hash);
-    if (this.count > 0.7 * this.#slotCount) this.#grow();
-    return keyId;
-  }
-
-  #keyIdInSlot(slot: number): number {
-    return (this.#slots.get(2 * slot) ?? 0) - 1;
-  }
-
-  #fillSlot(slot: number, keyId: number, hash: number): void {
-    this.#slots.set(2 * slot, keyId + 1);
-    this.#slots.set(2 * slot + 1, hash);
-  }
-
-  #grow(): void {
-    const oldSlots = this.#slots;
-    this.#slots = new DiskBackedNumberList(this.#cache);
-    this.#slotCount *= 2;
-    for (let index = 0; index < oldSlots.length; index += 2) {
-      const [keyId, hash] = [(oldSlots.get(index) ?? 0) - 1, oldSlots.get(index + 1) ?? 0];
-      if (keyId < 0) continue;
-      let slot = hash % this.#slotCount;
-      while (this.#keyIdInSlot(slot) >= 0) slot = (slot + 1) % this.#slotCount;
-      this.#fillSlot(slot, keyId, hash);
-    }
   }
 }

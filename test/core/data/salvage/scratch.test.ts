@@ -1,7 +1,7 @@
 import { expect, test } from '@jest/globals';
 import fc from 'fast-check';
 import { blockBytes, BlockCache } from '../../../../core/data/salvage/block-cache.ts';
-import { KeyInternTable } from '../../../../core/data/salvage/records.ts';
+import { KeyInternTable } from '../../../../core/data/salvage/key-intern-table.ts';
 import { DiskBackedNumberList } from '../../../../core/data/salvage/numbers.ts';
 
 test('a disk-backed list of numbers sorts like an array, and keeps equal numbers in their original order', () => {
