@@ -114,6 +114,11 @@ export function installationObjects(options: InstallationChoices): KubernetesObj
   return [buildNamespace(options), ...parseObjects(rbacText), ...openShiftObjects, buildAgentDaemonSet(options)];
 }
 
+/** Every object besides the namespace that `install` creates on any kind of cluster, in deletion order. */
+export function objectsToUninstall(): KubernetesObject[] {
+  return [rbacText, openShiftText, daemonSetText].flatMap(parseObjects).reverse();
+}
+
 function buildNamespace({ isNamespaceForeign }: InstallationChoices): KubernetesObject {
   const namespace = v.parse(namespaceSchema, parse(namespaceText));
   if (isNamespaceForeign === true) Reflect.deleteProperty(namespace.metadata.labels, ownLabelKey);

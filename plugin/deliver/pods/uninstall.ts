@@ -1,71 +1,102 @@
 /** Removes the agents from their nodes, and their objects from the cluster. */
-import { setTimeout as sleep } from 'node:timers/promises';
 import { backupRecordFiles } from '../../../core/backups/record-files.ts';
 import { agentApi } from '../../../core/api/routes/agent.ts';
 import { scheduleApi } from '../../../core/api/routes/backups.ts';
 import { joinAdvice } from '../../../core/base/errors/advice.ts';
 import { advise, catchFailure, Failure, refusalFailure } from '../../../core/base/errors/failure.ts';
+import { keepPolling, pollUntil } from '../../../core/base/time/poll.ts';
 import { askAnyAgent, askEachAgent } from '../../connect/agent/ask-agents.ts';
 import { nodesWithAgent, type ClusterConnection } from '../../connect/agent/connection.ts';
 import { agentNamespace, type KubernetesClusterClient } from '../../connect/kubeconfig/cluster.ts';
+import type { KubernetesObject } from '../../connect/kubeconfig/connection.ts';
 import type { Progress } from '../../report/progress.ts';
 import { isForeignDeclaration } from './foreign-declaration.ts';
 import type { KeptNamespace } from './leftovers.ts';
 import { inspectNamespace, namespaceObject, namespaceOrigin } from './namespace.ts';
-import { installationObjects } from './objects.ts';
+import { objectsToUninstall } from './objects.ts';
 
 const pollIntervalMs = 500;
 
-/** Deletes our objects, and then the namespace if it is ours and holds nothing else. */
+interface WaitOptions {
+  /** When to stop waiting for deletions, on the clock of `performance.now()`. */
+  readonly deadlineMs: number;
+  readonly progress: Progress;
+  readonly signal: AbortSignal;
+}
+
+/**
+ * Deletes our objects, and then the namespace if it is ours and holds nothing else.
+ * @throws {Failure} `not-gone` if something is still there at the deadline.
+ */
 export async function deleteObjects(
   cluster: KubernetesClusterClient,
-  {
-    deadlineMs,
-    progress,
-    signal,
-  }: { readonly deadlineMs: number; readonly progress: Progress; readonly signal: AbortSignal },
+  options: WaitOptions,
 ): Promise<{ readonly hasDeleted: boolean; readonly keptNamespace: KeptNamespace | undefined }> {
-  const waitUntilGone = async (what: string, exists: () => Promise<boolean>) => {
-    progress.wait(`waiting until ${what} gone`);
-    while (await exists()) {
-      if (performance.now() > deadlineMs) {
-        throw new Failure({
-          reason: 'not-gone',
-          what: `timed out waiting until ${what} gone`,
-          next: advise`see what blocks the deletion: $ kubectl get namespace kubectl-etcd -o yaml`,
-        });
-      }
-      await sleep(pollIntervalMs, undefined, { signal });
-    }
-  };
-  const deletedObjects: Parameters<typeof cluster.remove>[0][] = [];
-  const remove = async (object: (typeof deletedObjects)[number]) => {
-    if (await cluster.remove(object)) deletedObjects.push(object);
-  };
-  for (const object of installationObjects({ clusterName: '', isOpenShift: true }).reverse()) {
-    if (object.kind !== namespaceObject.kind) await remove(object);
-  }
+  const deletedObjects = await removeExisting(cluster, objectsToUninstall());
   // Wait until the pods are gone before deleting the namespace. Otherwise Kubernetes waits half their grace period
   // before it checks the namespace again.
   if (deletedObjects.some(({ kind }) => kind === 'DaemonSet')) {
-    await waitUntilGone('the agents are', async () => (await cluster.agentPods()).length > 0);
+    await waitUntilGone('the agents are', async () => (await cluster.agentPods()).length > 0, options);
   }
-  const origin = await namespaceOrigin(cluster);
-  let keptNamespace: KeptNamespace | undefined;
-  if (origin !== 'absent') {
-    const { own, foreign, unknown } = await inspectNamespace(cluster);
-    for (const { apiVersion, kind, metadata } of own) {
-      await remove({ apiVersion, kind, metadata: { name: metadata.name, namespace: agentNamespace } });
-    }
-    // Applying nothing takes back the labels that `install` added, which allow privileged pods.
-    if (origin === 'foreign') await cluster.apply(namespaceObject);
-    if (origin === 'ours' && foreign.length + unknown.length === 0) await remove(namespaceObject);
-    else keptNamespace = { isOurs: origin === 'ours', foreign, unknown };
-  }
+  const { deletedObjects: deletedWithNamespace, keptNamespace } = await cleanUpNamespace(cluster);
+  deletedObjects.push(...deletedWithNamespace);
   for (const object of deletedObjects) {
-    await waitUntilGone(`the ${object.kind ?? ''} ${object.metadata?.name ?? ''} is`, () => cluster.exists(object));
+    const subject = `the ${object.kind ?? ''} ${object.metadata?.name ?? ''} is`;
+    await waitUntilGone(subject, () => cluster.exists(object), options);
   }
   return { hasDeleted: deletedObjects.length > 0, keptNamespace };
+}
+
+/** Deletes what is left of ours in the namespace, and the namespace itself unless somebody else uses it. */
+async function cleanUpNamespace(
+  cluster: KubernetesClusterClient,
+): Promise<{ readonly deletedObjects: KubernetesObject[]; readonly keptNamespace?: KeptNamespace }> {
+  const origin = await namespaceOrigin(cluster);
+  if (origin === 'absent') return { deletedObjects: [] };
+  const { own, foreign, unknown } = await inspectNamespace(cluster);
+  const ownObjects = own.map(({ apiVersion, kind, metadata: { name } }) => ({
+    apiVersion,
+    kind,
+    metadata: { name, namespace: agentNamespace },
+  }));
+  if (origin === 'ours' && foreign.length === 0 && unknown.length === 0) {
+    return { deletedObjects: await removeExisting(cluster, [...ownObjects, namespaceObject]) };
+  }
+  const deletedObjects = await removeExisting(cluster, ownObjects);
+  // Applying nothing takes back the labels that `install` added, which allow privileged pods.
+  if (origin === 'foreign') await cluster.apply(namespaceObject);
+  return { deletedObjects, keptNamespace: { isOurs: origin === 'ours', foreign, unknown } };
+}
+
+/** Deletes the objects one after the other. @returns those that existed. */
+async function removeExisting(
+  cluster: KubernetesClusterClient,
+  objects: readonly KubernetesObject[],
+): Promise<KubernetesObject[]> {
+  const deletedObjects: KubernetesObject[] = [];
+  for (const object of objects) {
+    if (await cluster.remove(object)) deletedObjects.push(object);
+  }
+  return deletedObjects;
+}
+
+/** @param subject what we wait for, with its verb, such as `the agents are`. */
+async function waitUntilGone(
+  subject: string,
+  exists: () => Promise<boolean>,
+  { deadlineMs, progress, signal }: WaitOptions,
+): Promise<void> {
+  progress.wait(`waiting until ${subject} gone`);
+  const timeoutMs = deadlineMs - performance.now();
+  await pollUntil({ timeoutMs, intervalMs: pollIntervalMs, signal }, async (hasTimedOut) => {
+    if (!(await exists())) return undefined;
+    if (!hasTimedOut()) return keepPolling;
+    throw new Failure({
+      reason: 'not-gone',
+      what: `timed out waiting until ${subject} gone`,
+      next: advise`see what blocks the deletion: $ kubectl get namespace kubectl-etcd -o yaml`,
+    });
+  });
 }
 
 export async function assertNotDeployedByAnotherTool(
