@@ -293,7 +293,7 @@ export const backgroundJobs: Jobs = {
   'interrupted operations': ({ unattended, signal }) => unattended.run(signal),
   renewal: ({ configuration: { socketPath }, backups, unattended, signal }) =>
     runCertificateRenewalLoop({ ...backups.dependencies, socketPath, unattended, attempts: backups.attempts }, signal),
-  schedules: ({ scheduleRunner, signal }) => scheduleRunner.run(signal),
+  schedules: ({ scheduleRunner, signal }) => scheduleRunner.start(signal),
   revisions: ({ backups, signal }) => backups.revisions.run(() => backups.takesIncrements, signal),
   declaration: ({ configuration, access: { sharedRegister }, backups, log, signal }) => {
     const leave = async () => (await import('./install/leave-with-daemonset.ts')).removeOwnAgent(configuration);

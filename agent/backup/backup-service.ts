@@ -118,7 +118,7 @@ export class BackupService {
   async afterOperation(): Promise<void> {
     await this.load();
     await this.history.followOperations();
-    this.checks.wakeMonitors();
+    this.checks.requestCheck();
   }
 
   async lastDataReplacement(): Promise<DataReplacement | undefined> {

@@ -130,7 +130,7 @@ function verificationRoutes(backups: BackupService): Routes {
       await using openedStore = await stores.open(store, request.signal);
       const manifest = await readStoredManifest(openedStore.store, name, request.signal);
       const isDamaged = await markBackupIfDamaged(openedStore.store, { name, manifest }, request.signal);
-      if (isDamaged) backups.checks.wakeMonitors();
+      if (isDamaged) backups.checks.requestCheck();
       return { isDamaged };
     }),
   ];

@@ -161,7 +161,7 @@ beforeAll(async () => {
     ];
   });
   connection = await connectByAccessFile(cluster.accessFile, ended.signal);
-  await new ScheduleRunner(backups, {}).run(ended.signal);
+  await new ScheduleRunner(backups, {}).start(ended.signal);
 });
 afterAll(async () => {
   ended.abort(new Error('the test is over'));

@@ -127,7 +127,7 @@ test('takes every scheduled backup, but never from a member that has formed its 
     'clearImmediate',
   ] as const;
   jest.useFakeTimers({ now: Date.now(), doNotFake: [...kept, 'performance', 'hrtime', 'nextTick', 'queueMicrotask'] });
-  for (const own of backups) await new ScheduleRunner(own, {}, pause).run(ended.signal);
+  for (const own of backups) await new ScheduleRunner(own, {}, pause).start(ended.signal);
   while (Date.now() < firstMs + threeHoursMs) await jump();
 
   const manifests = readdirSync(path)

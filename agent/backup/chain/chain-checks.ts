@@ -111,10 +111,9 @@ export class BackupChainChecker {
    * changes.
    */
   readonly #rereadFiles = new WeakMap<SnapshotManifest, { readonly cause: string; readonly isDamaged: boolean }>();
+  readonly #requestListeners: (() => void)[] = [];
   /** The other nodes' drills, as last reported. */
   peerDrills: readonly RunRecord[] = [];
-  /** Asks the chain monitors to check now, because a file is damaged or a chain lacks its full backup. */
-  wakeMonitors: () => void = () => undefined;
 
   constructor(backups: BackupCheckContext) {
     this.#backups = backups;
@@ -122,6 +121,16 @@ export class BackupChainChecker {
     this.#savedChecks = new PersistentCache(
       join(backups.dependencies.stateDirectory, backupRecordsFolder, 'chains.json'),
     );
+  }
+
+  /** Asks for a check of every schedule now, for example because a file is damaged or a chain lacks its full backup. */
+  requestCheck(): void {
+    for (const listener of this.#requestListeners) listener();
+  }
+
+  /** Calls the listener after each `requestCheck`. */
+  onCheckRequested(listener: () => void): void {
+    this.#requestListeners.push(listener);
   }
 
   async lastCheck(schedule: string): Promise<BackupChainStatus | undefined> {
@@ -170,7 +179,7 @@ export class BackupChainChecker {
   setDeclaredAnswers(ids: readonly string[]): void {
     const hasNewAnswers = ids.some((id) => !this.#declaredAnswers.includes(id));
     this.#declaredAnswers = ids;
-    if (hasNewAnswers) this.wakeMonitors();
+    if (hasNewAnswers) this.requestCheck();
   }
 
   /**

@@ -66,7 +66,7 @@ export async function takeIncrementalBackup(
     signal,
     () => undefined,
   );
-  if (plan.startsChain && record.result === 'done') backups.checks.wakeMonitors();
+  if (plan.startsChain && record.result === 'done') backups.checks.requestCheck();
   if (plan.merges && record.result === 'done') {
     await deleteMergedIncrements(backups, schedule, signal).catch((error: unknown) => {
       // Only log the error. The next merge tries again, and retention reports a store that refuses deletions.

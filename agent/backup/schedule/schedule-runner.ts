@@ -70,21 +70,27 @@ export class ScheduleRunner {
     this.#pause = pause;
   }
 
-  /** Runs until `signal`. Never fails: errors are recorded and the work is retried. */
-  async run(signal: AbortSignal): Promise<void> {
-    const { installation } = this.#backups.dependencies;
+  /**
+   * Starts the schedules in the background, and resolves once they have started. They follow changes to the register,
+   * and run until `signal` aborts. Never fails: errors are recorded and the work is retried.
+   */
+  async start(signal: AbortSignal): Promise<void> {
+    const { dependencies, records, checks } = this.#backups;
     await this.#backups.load();
-    const refresh = () => this.#refresh(signal);
-    installation.onChange(refresh);
-    this.#backups.records.onRun((run) => {
-      // Waking the monitor lists the store, so do it at most once a minute when increments are only seconds apart.
-      if (run.kind === 'increment' && new Date(run.tick ?? 0).getUTCSeconds() !== 0) return;
-      if (run.result !== 'failed' || run.drilled !== undefined) {
-        this.#runningSchedules.get(run.drilled?.schedule ?? run.schedule ?? '')?.monitor.wake();
-      }
-    });
-    this.#backups.checks.wakeMonitors = () => this.#wakeMonitors();
-    refresh();
+    dependencies.installation.onChange(() => this.#refresh(signal));
+    records.onRun((run) => this.#wakeMonitorAfter(run));
+    checks.onCheckRequested(() => this.#wakeMonitors());
+    this.#refresh(signal);
+  }
+
+  /** Has a schedule's chain checked again after a run that may have changed the verdict. */
+  #wakeMonitorAfter({ kind, tick, result, schedule, drilled }: RunRecord): void {
+    // Waking the monitor lists the store, so do it at most once a minute when increments are only seconds apart.
+    if (kind === 'increment' && tick !== undefined && new Date(tick).getUTCSeconds() !== 0) return;
+    // A failed backup adds nothing to the chain, but a failed drill may show that the chain is unusable.
+    if (result === 'failed' && drilled === undefined) return;
+    const name = drilled?.schedule ?? schedule;
+    if (name !== undefined) this.#runningSchedules.get(name)?.monitor.wake();
   }
 
   /** Starts a loop for each current schedule, and aborts the loops of outdated definitions, even mid-run. */

@@ -153,7 +153,7 @@ export class SimulatedAgent {
     };
     countLoops();
     this.access.onChange(countLoops);
-    await onMachine(this.#machine, () => new ScheduleRunner(this.backups, {}, pause, sleep).run(this.#stop.signal));
+    await onMachine(this.#machine, () => new ScheduleRunner(this.backups, {}, pause, sleep).start(this.#stop.signal));
     await time.idle();
   }
 
