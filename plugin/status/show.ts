@@ -81,7 +81,7 @@ async function inspectOnce(
     inspectStatus(connection, signal),
     areAllApiServersDown(connection, signal),
   ]);
-  const { document, exit } = withApiServerView(assessStatus(inspection, await verdictsOn(inspection)), connection);
+  const { document, exit } = withApiServerView(assessStatus(inspection, verdictsOn(inspection)), connection);
   const problems = document.problems.map((problem) => ({
     ...problem,
     next: problem.next && withEtcdFlag(problem.next, connection.etcd),

@@ -229,8 +229,6 @@ export const onlyLoaded: Readonly<Record<string, string>> = {
     'is imported lazily only by doctor; test/integration/disasters.test.ts covers it',
   'plugin/connect/endpoints/last-resort.ts':
     'needs a machine without an access file; test/integration/endpoints/endpoints.test.ts covers it',
-  'plugin/diagnosis/quick-look.ts':
-    'is imported lazily only by a status that sees a fault; test/integration/split-off.test.ts covers it',
   'plugin/cluster/inspect.ts': 'is imported lazily only by a status that no member answers',
   'plugin/repairs/in-place/in-place.ts': 'is imported lazily only by doctor; test/e2e/last-resort.test.ts covers it',
   'agent/in-place/scratch-control-plane.ts': 'needs a kubeadm node; test/e2e/last-resort.test.ts covers it',

@@ -8,10 +8,9 @@ import { type Cluster, clusterOf, type InspectedNode } from '../../../plugin/clu
 import { memberListOf } from '../../../plugin/cluster/inspect-cluster.ts';
 import { diagnose } from '../../../plugin/diagnosis/diagnose.ts';
 import { noQuorumRules } from '../../../plugin/diagnosis/parts.ts';
-import { judgeQuickLook } from '../../../plugin/diagnosis/quick-look.ts';
 import { assessStatus } from '../../../plugin/status/assess.ts';
 import type { StatusInspection } from '../../../plugin/status/inspect-status.ts';
-import { verdictsOn, withMemberNodes } from '../../../plugin/status/verdicts.ts';
+import { verdictsOn } from '../../../plugin/status/verdicts.ts';
 import { agentSilent, type Change, exits, inDays, inspected, member } from '../diagnosis/inspections.ts';
 
 const withStatus = (status: Partial<MemberStatus>) => (at: number) => ({
@@ -63,14 +62,12 @@ function quickLookAt(cluster: Cluster): StatusInspection {
 
 const kind = fc.oneof(fc.constant('fine'), fc.constantFrom(...Object.keys(changes)));
 
-test('status and doctor never disagree', async () => {
-  await fc.assert(
-    fc.asyncProperty(fc.tuple(kind, kind, kind), async (kinds) => {
+test('status and doctor never disagree', () => {
+  fc.assert(
+    fc.property(fc.tuple(kind, kind, kind), (kinds) => {
       const cluster = inspected(kinds.map((name, at) => changes[name]?.(at)));
       const inspection = quickLookAt(cluster);
-      const verdicts = await verdictsOn(inspection);
-      // The shortcut for a quiet cluster hides nothing.
-      expect(verdicts).toEqual(judgeQuickLook(withMemberNodes(inspection)));
+      const verdicts = verdictsOn(inspection);
 
       const { diagnosis, exit: doctorExit } = diagnose(cluster);
       const rules = diagnosis.findings.map(({ rule }) => rule);

@@ -2,10 +2,9 @@
 import { clusterOf, type InspectedNode, withAnswers } from '../../../plugin/cluster/cluster.ts';
 import { Failure } from '../../../core/base/errors/failure.ts';
 import type { AgentReport, MemberWithStatus, MembersReply } from '../../../core/base/protocol/messages.ts';
-import { judgeQuickLook } from '../../../plugin/diagnosis/quick-look.ts';
 import { assessStatus } from '../../../plugin/status/assess.ts';
 import type { StatusInspection } from '../../../plugin/status/inspect-status.ts';
-import { withMemberNodes } from '../../../plugin/status/verdicts.ts';
+import { verdictsOn } from '../../../plugin/status/verdicts.ts';
 
 type StatusNode = Pick<InspectedNode, 'name' | 'addresses' | 'agent'>;
 
@@ -95,7 +94,7 @@ export function inspected(
 }
 
 export function assessed(inspection: StatusInspection) {
-  return assessStatus(inspection, judgeQuickLook(withMemberNodes(inspection)));
+  return assessStatus(inspection, verdictsOn(inspection));
 }
 
 /** Adds facts to the nodes, by name. */
