@@ -19,9 +19,9 @@ import { adviceToUseVariables, checkVariables, noteOutputVariables } from './ign
  * to the API server, since a node can finish the operation without the plugin.
  * - `prefer-direct`: like `operation`, but for commands that stop nothing. If there is no access file, they connect in
  * the default way instead of asking for one.
- * - `quickly`: for commands that do only a brief read.
- * - `inspecting`: the API server lists the nodes and authorizes the user, but the agents are asked directly if
- * possible.
+ * - `quickly`: for brief reads. The API server lists the nodes and authorizes the user, and then the agents are asked
+ * directly if possible.
+ * - `inspecting`: like `quickly`, but a node without an agent is inspected locally if the API server is slow.
  */
 export type ConnectMode = 'operation' | 'prefer-direct' | 'quickly' | 'inspecting';
 
@@ -254,7 +254,7 @@ async function connectWithMode(
   context: CommandContext,
 ): Promise<ClusterConnection> {
   if (mode === undefined || mode === 'quickly' || mode === 'inspecting') {
-    return connectToCluster(flags, context, mode);
+    return connectToCluster(flags, context, { skipsExec: mode !== undefined });
   }
   const { connectForOperation, lacksAccessFile } = await import('../connect/for-operation.ts');
   try {

@@ -1,7 +1,10 @@
 import type { ClusterConnection } from './agent/connection.ts';
 import type { ClusterAccessFlags, CommandContext } from './context.ts';
 
-type Shortcut = 'quickly' | 'inspecting';
+interface ConnectOptions {
+  /** Connects directly once the API server has authorized the user. See `preconnectToAgents`. */
+  readonly skipsExec?: boolean;
+}
 
 /** Applies --etcd, which selects an etcd other than the API server's. */
 export function withSelectedEtcd(connection: ClusterConnection, { etcd }: ClusterAccessFlags): ClusterConnection {
@@ -12,16 +15,13 @@ export function withSelectedEtcd(connection: ClusterConnection, { etcd }: Cluste
   return { ...connection, etcd, cluster: { name: `${connection.cluster.name}-${etcdName}`, uid: undefined } };
 }
 
-/**
- * Connects to the cluster that the flags name.
- * @param shortcut see `connectForQuickRead` and `preconnectToAgents`.
- */
+/** Connects to the cluster that the flags name. */
 export async function connectToCluster(
   flags: ClusterAccessFlags,
   context: CommandContext,
-  shortcut?: Shortcut,
+  options: ConnectOptions = {},
 ): Promise<ClusterConnection> {
-  return await withSshFallback(await connectWithoutSsh(flags, context, shortcut), context);
+  return await withSshFallback(await connectWithoutSsh(flags, context, options), context);
 }
 
 /** Falls back to SSH for agents whose port this machine can't reach. */
@@ -31,22 +31,20 @@ export async function withSshFallback(
 ): Promise<ClusterConnection> {
   const usesPorts =
     connection.route === 'access-file' || connection.nodes.some(({ isExternal }) => isExternal === true);
-  if (!usesPorts || connection.speculative !== undefined) return connection;
+  if (!usesPorts) return connection;
   return await (await import('./ssh-fallback.ts')).tunnelClosedPorts(connection, context);
 }
 
 async function connectWithoutSsh(
   flags: ClusterAccessFlags,
   context: CommandContext,
-  shortcut: Shortcut | undefined,
+  { skipsExec }: ConnectOptions,
 ): Promise<ClusterConnection> {
   // Treat an empty KUBECTL_ETCD_ACCESS as unset, as kubectl does with KUBECONFIG.
   if (flags.access !== undefined && flags.access !== '') {
     return (await import('./agent/access-file.ts')).connectByAccessFile(flags.access, context.signal);
   }
-  if (shortcut === 'quickly') return (await import('./quick-read.ts')).connectForQuickRead(flags, context);
-  const connection = await (
-    await import('./from-kubeconfig.ts')
-  ).connectToKubeconfigCluster(flags, context, shortcut === 'inspecting');
+  const { connectToKubeconfigCluster } = await import('./from-kubeconfig.ts');
+  const connection = await connectToKubeconfigCluster(flags, context, skipsExec);
   return (await import('./etcd-machines.ts')).withExternalEtcdNodes(connection, context.signal);
 }

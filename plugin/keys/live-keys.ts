@@ -50,16 +50,12 @@ export class LiveKeyReader implements KeyReader, Disposable {
     const { context, flags, open, first: firstQuery, revision } = options;
     const { signal } = context;
     using _progress = new Progress(context.terminal, 'connecting to etcd');
-    const earlyConnection = connectDirectlyIfAuthorized(await open());
+    const connection = connectDirectlyIfAuthorized(await open());
     const startedRequest =
       firstQuery === undefined || flags.from !== undefined
         ? undefined
-        : await startOnFirstAgent(earlyConnection, rangeRequest({ ...firstQuery, revision }), signal);
+        : await startOnFirstAgent(connection, rangeRequest({ ...firstQuery, revision }), signal);
     if (startedRequest !== undefined) return new LiveKeyReader(startedRequest.session, options, startedRequest);
-    const connection =
-      earlyConnection.speculative === undefined
-        ? earlyConnection
-        : connectDirectlyIfAuthorized(await earlyConnection.speculative.decide());
     const { openMemberSession } = await import('../cluster/choose-member.ts');
     return new LiveKeyReader(await openMemberSession(connection, flags.from, signal, true), options, undefined);
   }
@@ -167,20 +163,12 @@ async function startOnFirstAgent(
   signal: AbortSignal,
 ): Promise<StartedRequest | undefined> {
   try {
-    const { open, isAuthorized } = connection.speculative ?? { open: connection.open, isAuthorized: true };
-    const { session, answer: response } = await openFirstRespondingSession(
-      { ...connection, open },
-      signal,
-      (candidate) => candidate.stream(request, signal),
+    const { session, answer: response } = await openFirstRespondingSession(connection, signal, (candidate) =>
+      candidate.stream(request, signal),
     );
     const { unconfirmed: unconfirmedReason, members: memberCount = 0 } = parseSourceHeader(response, session.node);
     const majority = Math.floor(memberCount / 2) + 1;
-    if (
-      (await isAuthorized) &&
-      unconfirmedReason === undefined &&
-      memberCount > 0 &&
-      2 * majority > connection.nodes.length
-    ) {
+    if (unconfirmedReason === undefined && memberCount > 0 && 2 * majority > connection.nodes.length) {
       return { session, target: request.target, reply: response };
     }
     session[Symbol.dispose]();

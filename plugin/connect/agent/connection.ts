@@ -116,19 +116,12 @@ interface Routes {
     readonly hasOnlyApiServer?: boolean;
     /** Connects directly with an access file. A firewall may block this. */
     readonly openDirect?: OpenStream;
+    /** True if `open` itself connects directly once the API server has authorized the user. */
+    readonly skipsExec?: boolean;
   };
   /** Mutual TLS to each agent's port. */
   'access-file': WithoutPods & {
     readonly access: { readonly path: string; readonly holder: string; readonly expiresAt: string };
-    /**
-     * Lets read-only commands connect before the API server has authorized them. Callers must show no results unless
-     * `isAuthorized` is true; if it isn't, `decide` returns the fallback connection.
-     */
-    readonly speculative?: {
-      readonly open: OpenStream;
-      readonly isAuthorized: Promise<boolean>;
-      readonly decide: () => Promise<ClusterConnection>;
-    };
   };
   /**
    * Connects to the local agent through its socket. That agent issues a certificate for connecting to the other agents'
@@ -317,8 +310,8 @@ export function preferDirectConnection(connection: ClusterConnection): ClusterCo
  * slow part, starting the process.
  */
 export function connectDirectlyIfAuthorized(connection: ClusterConnection): ClusterConnection {
-  const { open, openDirect } = connection;
-  if (openDirect === undefined) return connection;
+  const { open, openDirect, skipsExec } = connection;
+  if (openDirect === undefined || skipsExec === true) return connection;
   return {
     ...connection,
     open: async (node, signal) => {

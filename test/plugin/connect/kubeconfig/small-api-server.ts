@@ -25,8 +25,6 @@ export class SmallApiServer implements AsyncDisposable {
   readonly asked: Asked[] = [];
   /** The requests that the proxy received, each with the password that was sent, if any. */
   readonly proxied: string[] = [];
-  /** Whether access reviews allow exec. */
-  letsExec = true;
   tlsConnections = 0;
   /** What to do with the next requests: answer with this status, or close the connection as a restart would. */
   readonly nextAnswers: (number | 'close')[] = [];
@@ -43,9 +41,8 @@ export class SmallApiServer implements AsyncDisposable {
     }
     response.statusCode = next;
     response.setHeader('content-type', 'application/json');
-    const status = { allowed: this.letsExec };
     const metadata = { name: 'kube-system', uid: 'u' };
-    response.end(JSON.stringify({ kind: 'Namespace', apiVersion: 'v1', metadata, items: [], status }));
+    response.end(JSON.stringify({ kind: 'Namespace', apiVersion: 'v1', metadata, items: [] }));
   };
   readonly #tls = createTlsServer(
     { key: this.#own.key, cert: this.#own.certificate, requestCert: true, rejectUnauthorized: false },
