@@ -56,12 +56,8 @@ import {
   type OutdatedReason,
 } from './outdated.ts';
 import { readRecentBackups, type RecentBackups } from './recent-backups.ts';
+import { findDeletedLargerSnapshots } from './size-drops.ts';
 
-/**
- * How many recent runs to search for size-drop warnings. `status` warns only about the newest backup, but that isn't
- * always the last run recorded.
- */
-const recentRunCount = 5;
 /**
  * A check's result is stale after this long. The chain monitors check twice in this time, so an older result means that
  * the machine was stopped or reverted.
@@ -290,7 +286,7 @@ export class BackupChainChecker {
       outdatedReason ?? (await whyLatestNeedsOtherKey({ store, definition, schedules, history, node, signal }));
     const previousCheck = this.#lastChecks.get(schedule.name);
     const since = previousCheck?.outdated?.since ?? checkedAt;
-    const deletedNames = await this.#findDeletedLargerSnapshots(store, schedule, signal);
+    const deletedNames = await findDeletedLargerSnapshots(store, schedule, this.#backups.records.all, signal);
     const sizeDrop = assessment.links[0]?.manifest.holdsLess;
     const activeSizeDrop = sizeDrop && (await readNamedSnapshot(store, sizeDrop.than, signal)) && sizeDrop;
     const newestBackup = assessment.links.at(-1);
@@ -419,20 +415,6 @@ export class BackupChainChecker {
       };
     }
     throw new Error('the last period must have all backups');
-  }
-
-  /** The larger snapshots that the schedule's latest backups were compared with, and that have since been deleted. */
-  async #findDeletedLargerSnapshots(store: Store, schedule: ScheduleRecord, signal: AbortSignal): Promise<string[]> {
-    const largerNames = this.#backups.records.all
-      .filter((run) => run.kind === 'backup' && run.result !== 'failed')
-      .filter((run) => (run.schedule ?? schedule.name) === schedule.name && run.store === schedule.store)
-      .slice(-recentRunCount)
-      .flatMap(({ holdsLess }) => holdsLess?.than ?? []);
-    const deletedNames: string[] = [];
-    for (const name of new Set(largerNames)) {
-      if ((await readNamedSnapshot(store, name, signal)) === undefined) deletedNames.push(name);
-    }
-    return deletedNames;
   }
 
   async #selectScheduleBackups(
