@@ -2,7 +2,7 @@ import { posix } from 'node:path';
 import * as v from 'valibot';
 import { Failure, messageOf } from '../../core/base/errors/failure.ts';
 import { parseCachedYaml } from '../../core/base/files/bounded-yaml.ts';
-import { decodeYaml } from '../../core/base/files/yaml-encoding.ts';
+import { decodeFile } from '../../core/base/files/text-file.ts';
 import { describeIssue } from '../../core/base/protocol/decode.ts';
 import { imageBaseName, parseEtcdInvocation, type EtcdInvocation } from './command-line.ts';
 import { containerPathToHost } from './container-run.ts';
@@ -101,7 +101,7 @@ export function parseManifest(bytes: Buffer, file: string): Pod | undefined {
 
 function parseFirstDocument(bytes: Buffer, file: string): unknown {
   try {
-    return parseCachedYaml(decodeYaml(bytes));
+    return parseCachedYaml(decodeFile(bytes));
   } catch (cause) {
     throw unreadableManifestFailure(file, messageOf(cause), cause);
   }

@@ -1,6 +1,6 @@
 /** Edits a configuration file temporarily, keeping the original. */
 import { readFile } from 'node:fs/promises';
-import { decodeYaml, encodeLikeOriginal } from '../../core/base/files/yaml-encoding.ts';
+import { decodeFile, encodeLikeOriginal } from '../../core/base/files/text-file.ts';
 import { linkDurably, writeDurably, renameDurably } from '../../core/base/files/durable.ts';
 import { pathExists } from '../host/fs/paths.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';
@@ -21,7 +21,7 @@ export async function editFileWithBackup(
   const { file, aside } = await resolvePaths(paths, root);
   if (!(await pathExists(aside))) await linkDurably(file, aside);
   const original = await readFile(aside);
-  await writeDurably(file, encodeLikeOriginal(original, edit(decodeYaml(original))), { permissionsFrom: aside });
+  await writeDurably(file, encodeLikeOriginal(original, edit(decodeFile(original))), { permissionsFrom: aside });
 }
 
 /** Puts the original back, if one was kept. */

@@ -3,7 +3,7 @@ import { open, readdir, stat, type FileHandle } from 'node:fs/promises';
 import { join } from 'node:path';
 import { Failure, messageOf, systemErrorCode } from '../../../core/base/errors/failure.ts';
 import { resolveHostSymlinks } from '../../../core/base/files/host-path.ts';
-import { decodeYaml } from '../../../core/base/files/yaml-encoding.ts';
+import { decodeFile } from '../../../core/base/files/text-file.ts';
 import { createHash } from 'node:crypto';
 import { yamlLimitBytes } from '../../../core/base/files/bounded-yaml.ts';
 
@@ -157,7 +157,7 @@ export class HostFilesystem {
 
   /** Reads a pod manifest or etcd's configuration file as text, in any encoding that the kubelet and etcd accept. */
   async readYaml(hostPath: string, limitBytes?: number): Promise<string> {
-    return decodeYaml(await this.readFile(hostPath, limitBytes));
+    return decodeFile(await this.readFile(hostPath, limitBytes));
   }
 
   /** Like `readText`, but returns undefined for a missing file. */

@@ -2,7 +2,7 @@
 import * as v from 'valibot';
 import { messageOf } from '../../base/errors/failure.ts';
 import { parseBoundedYaml } from '../../base/files/bounded-yaml.ts';
-import { decodeYaml } from '../../base/files/yaml-encoding.ts';
+import { decodeFile } from '../../base/files/text-file.ts';
 import { AtRestEncryptionKeys } from '../../data/keyspace/decrypt.ts';
 import { findMissingEncryptionKeys, type EncryptionConfiguration } from '../../data/keyspace/decryptable.ts';
 import { parseEncryptionConfiguration } from '../../data/keyspace/encryption-configuration.ts';
@@ -119,13 +119,13 @@ function findUndecryptable(files: BundleFiles, { encryption }: SnapshotRecords):
 export function readEncryptionRules(files: BundleFiles): EncryptionConfiguration | undefined {
   const file = encryptionConfigPath(files) ?? '';
   const bytes = files.get(file);
-  return bytes && { file, resources: parseEncryptionConfiguration(decodeYaml(bytes)) };
+  return bytes && { file, resources: parseEncryptionConfiguration(decodeFile(bytes)) };
 }
 
 /** The API server's keys for encryption at rest. Empty if it encrypts nothing. */
 export function readEncryptionKeys(files: BundleFiles): AtRestEncryptionKeys[] {
   const bytes = files.get(encryptionConfigPath(files) ?? '');
-  return bytes === undefined ? [] : [new AtRestEncryptionKeys(decodeYaml(bytes))];
+  return bytes === undefined ? [] : [new AtRestEncryptionKeys(decodeFile(bytes))];
 }
 
 /** Older versions of kubeadm write an empty string for a field that isn't set. */

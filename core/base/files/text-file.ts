@@ -1,8 +1,9 @@
 /**
- * Reads small files that users write themselves. Accepts byte-order marks, UTF-16 (from PowerShell's `>`) and Windows
- * line endings.
+ * Turns files into text as the Encoding Standard does: they are UTF-8, unless a byte-order mark says UTF-16, which is
+ * what PowerShell's `>` writes. kubectl, etcd and the kubelet read YAML by the same rule.
  */
 import { createReadStream } from 'node:fs';
+import { getBOMEncoding, legacyHookDecode } from '@exodus/bytes/encoding-lite.js';
 
 /**
  * Reads a file or pipe as text, with line endings normalized to LF.
@@ -19,19 +20,25 @@ export async function readTextFile(path: string, limitBytes: number): Promise<st
   return decodeText(bytes);
 }
 
-/** @throws {Error} with a readable message if the bytes aren't text. */
+/**
+ * Decodes a file that a user wrote, with line endings normalized to LF.
+ * @throws {Error} with a readable message if the bytes aren't text, because a misread password would be hard to trace.
+ */
 export function decodeText(bytes: Uint8Array): string {
-  try {
-    return new TextDecoder(encodingOf(bytes), { fatal: true }).decode(bytes).replace(/\r\n?/g, '\n');
-  } catch (cause) {
-    throw new Error('it is not UTF-8 text: save it in that encoding', { cause });
-  }
+  const text = decodeFile(bytes);
+  if (/[\0\uFFFD]/.test(text)) throw new Error('it is not UTF-8 text: save it in that encoding');
+  return text.replace(/\r\n?/g, '\n');
 }
 
-/** Detects UTF-16 by its byte-order mark, or by a zero byte, which UTF-8 text never has. */
-function encodingOf(bytes: Uint8Array): string {
-  const [first, second] = bytes;
-  if ((first === 0xff && second === 0xfe) || (second === 0 && first !== 0)) return 'utf-16le';
-  if ((first === 0xfe && second === 0xff) || (first === 0 && second !== 0)) return 'utf-16be';
-  return 'utf-8';
+/** Decodes a file without changing its line endings. Invalid bytes become U+FFFD. */
+export function decodeFile(bytes: Uint8Array): string {
+  return legacyHookDecode(bytes);
+}
+
+/** Encodes edited text in the encoding of the original file, with its byte-order mark. */
+export function encodeLikeOriginal(original: Uint8Array, text: string): Buffer {
+  const encoding = getBOMEncoding(original);
+  if (encoding === null) return Buffer.from(text);
+  const bytes = Buffer.from(`\uFEFF${text}`, encoding === 'utf-8' ? 'utf8' : 'utf16le');
+  return encoding === 'utf-16be' ? bytes.swap16() : bytes;
 }

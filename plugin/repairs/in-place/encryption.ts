@@ -1,6 +1,6 @@
 /** Finds the encryption configuration that can read the chosen copy. */
 import { advise, nothingTouched, offeredFlags, refusalFailure } from '../../../core/base/errors/failure.ts';
-import { decodeYaml } from '../../../core/base/files/yaml-encoding.ts';
+import { decodeFile } from '../../../core/base/files/text-file.ts';
 import type { SnapshotFacts } from '../../../core/backups/examine.ts';
 import { AtRestEncryptionKeys } from '../../../core/data/keyspace/decrypt.ts';
 import { findMissingEncryptionKeys } from '../../../core/data/keyspace/decryptable.ts';
@@ -20,7 +20,7 @@ export async function chooseEncryptionFile(
 ): Promise<string | undefined> {
   const encrypted = findMissingEncryptionKeys(encryption, undefined);
   if (encrypted.length === 0) return undefined;
-  const texts = new Set(sources.flatMap(({ files }) => [...files.values()].map(decodeYaml)));
+  const texts = new Set(sources.flatMap(({ files }) => [...files.values()].map(decodeFile)));
   for (const text of [...texts].filter((each) => each.includes('EncryptionConfig'))) {
     if (!namesAllKeys(text, encryption)) continue;
     if ((await findWrongKeys(file, new AtRestEncryptionKeys(text), signal)).length === 0) return text;

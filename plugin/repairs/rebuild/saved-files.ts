@@ -13,7 +13,7 @@ import {
 } from '../../../core/base/errors/failure.ts';
 import { readTar } from '../../../core/base/files/archive/read-tar.ts';
 import { readZip } from '../../../core/base/files/archive/read-zip.ts';
-import { decodeYaml } from '../../../core/base/files/yaml-encoding.ts';
+import { decodeFile } from '../../../core/base/files/text-file.ts';
 import { ByteReader } from '../../../core/backups/seal/byte-reader.ts';
 import type { DecodeOptions } from '../../../core/backups/unpack/join-links.ts';
 import { formatProbeLengthBytes, isArchive, isTar, looksLikeBbolt } from '../../../core/backups/unpack/read-foreign.ts';
@@ -103,7 +103,7 @@ export async function readSavedFiles(source: string, options: DecodeOptions): Pr
 
 /** Undoes what Windows editors do to a key: UTF-16, a byte order mark, and CRLF. */
 function normalizePem(bytes: Buffer): Buffer {
-  const text = decodeYaml(bytes);
+  const text = decodeFile(bytes);
   return /^\s*-----BEGIN /.test(text) ? Buffer.from(`${text.trim().replace(/[ \t\r]+\n/g, '\n')}\n`) : bytes;
 }
 

@@ -10,7 +10,7 @@ import {
   wrongUsageFailure,
   nothingTouched,
 } from '../../../core/base/errors/failure.ts';
-import { decodeYaml } from '../../../core/base/files/yaml-encoding.ts';
+import { decodeFile } from '../../../core/base/files/text-file.ts';
 import { AtRestEncryptionKeys } from '../../../core/data/keyspace/decrypt.ts';
 import type { DecodeOptions } from '../../../core/backups/unpack/join-links.ts';
 import type { FlagValues, savedFileFlags } from '../../command-line/flags.ts';
@@ -89,7 +89,7 @@ export async function deriveBackup(
 
 /** The keys of every EncryptionConfiguration among the files. */
 function encryptionKeysIn(files: BundleFiles): AtRestEncryptionKeys[] {
-  const texts = [...files.values()].map(decodeYaml).filter((text) => text.includes('EncryptionConfig'));
+  const texts = [...files.values()].map(decodeFile).filter((text) => text.includes('EncryptionConfig'));
   return texts.map((text) => new AtRestEncryptionKeys(text));
 }
 
