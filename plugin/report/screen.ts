@@ -35,7 +35,7 @@ export class FullScreenDisplay implements Disposable {
     const { rows = 24, columns = 80 } = this.#output;
     const visibleLines = lines
       .slice(0, rows)
-      .map((line) => `${stripControlCharacters(cutToWidth(line, columns))}\u001b[K`);
+      .map((line) => `${cutToWidth(stripControlCharacters(line), columns)}\u001b[K`);
     this.#output.write(`${beginFrame}${visibleLines.join('\r\n')}${endFrame}`);
   }
 

@@ -297,8 +297,8 @@ export class Terminal {
     if (!this.isLive || this.#hasStderrFailed) return;
     this.#liveLines = lines;
     if (this.#isLivePaused) return;
-    const drawnLines = lines.map((line) => cutToWidth(line, this.#stderrColumns - 1));
-    const text = this.#eraseSequence() + drawnLines.map((line) => `${stripControlCharacters(line)}\n`).join('');
+    const drawnLines = lines.map((line) => cutToWidth(stripControlCharacters(line), this.#stderrColumns - 1));
+    const text = this.#eraseSequence() + drawnLines.map((line) => `${line}\n`).join('');
     this.#drawnLines = drawnLines;
     if (text !== '') this.#stderr.write(text);
   }

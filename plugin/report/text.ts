@@ -1,6 +1,8 @@
 /** Sanitizes, measures and truncates text for the terminal. */
 import { inspect, stripVTControlCharacters } from 'node:util';
-import { eastAsianWidth } from 'get-east-asian-width';
+import cliTruncate from 'cli-truncate';
+import stringWidth from 'string-width';
+import wrapAnsi from 'wrap-ansi';
 import { partsOf, mapText, inLines, type Message } from '../../core/base/errors/advice.ts';
 import { glyphs } from './glyphs.ts';
 
@@ -82,56 +84,28 @@ function withoutLineBreaks(text: string): string {
     : stripVTControlCharacters(text).replaceAll(/[\p{Cc}\u2028\u2029]+/gu, ' ');
 }
 
-let segmenter: Intl.Segmenter | undefined;
-/** Creates the segmenter lazily, because loading ICU's rules would add a sixth to the time of `--help`. */
-function graphemesOf(text: string): Intl.Segments {
-  return (segmenter ??= new Intl.Segmenter(undefined, { granularity: 'grapheme' })).segment(text);
-}
-
-/**
- * A text's width in terminal columns: wide characters count as two, and combining characters and colors as zero. A
- * library supplies Unicode's width table, which changes yearly. The string-width package has the same table, but its
- * regular expressions would add 20 ms or more to the startup time.
- */
+/** A text's width in terminal columns: wide characters count as two, and combining characters and colors as zero. */
 export function widthOf(text: string): number {
-  if (printableAsciiPattern.test(text)) return text.length;
-  let columns = 0;
-  for (const { segment } of graphemesOf(stripVTControlCharacters(text))) columns += widthOfGrapheme(segment);
-  return columns;
-}
-
-function widthOfGrapheme(grapheme: string): number {
-  if (/^[\p{Default_Ignorable_Code_Point}\p{Cc}\p{Cf}\p{Mn}\p{Me}]+$/u.test(grapheme)) return 0;
-  // U+FE0F selects the emoji form of a character.
-  if (/\p{Emoji_Presentation}|\u{fe0f}/u.test(grapheme)) return 2;
-  return eastAsianWidth(grapheme.codePointAt(0) ?? 0);
+  return stringWidth(text);
 }
 
 /** Truncates text to `columns`, ending it with `…` (or `...` in an ASCII locale). Never splits a character. */
 export function cutToWidth(text: string, columns: number): string {
-  if (widthOf(text) <= columns) return text;
-  let prefix = '';
-  let width = 0;
-  for (const { segment } of graphemesOf(text)) {
-    width += widthOf(segment);
-    if (width > columns - glyphs.ellipsis.length) break;
-    prefix += segment;
-  }
-  return prefix.trimEnd() + glyphs.ellipsis.slice(0, columns);
+  return columns === Infinity ? text : cliTruncate(text, columns, { truncationCharacter: glyphs.ellipsis });
 }
 
+/** Stands in for a space at which a line must not break. Unicode reserves this character for such internal use. */
+const fixedSpace = '\uFDD0';
+
 /**
- * Wraps words into lines of at most `columns`, unless a single word is longer. Appends `end` to every line but the
- * last.
+ * Wraps words into lines of at most `columns`, unless a single word is longer. A word stays whole even if it contains
+ * spaces. Appends `end` to every line but the last.
  */
 export function wrapLines(words: readonly string[], columns: number, end = ''): string[] {
-  const lines: string[] = [];
-  for (const word of words) {
-    const extendedLine = `${lines.at(-1) ?? ''} ${word}`;
-    if (lines.length > 0 && extendedLine.length + end.length <= columns) lines[lines.length - 1] = extendedLine;
-    else lines.push(word);
-  }
-  return lines.map((line, index) => (index < lines.length - 1 ? line + end : line));
+  const text = words.map((word) => word.replaceAll(' ', fixedSpace)).join(' ');
+  // wrap-ansi composes accents and expands tabs, which would change a key or a path that the user may paste.
+  const wrapped = text === text.normalize() && !text.includes('\t') ? wrapAnsi(text, columns - end.length) : text;
+  return wrapped.replaceAll(fixedSpace, ' ').replaceAll('\n', `${end}\n`).split('\n');
 }
 
 /**
@@ -140,7 +114,7 @@ export function wrapLines(words: readonly string[], columns: number, end = ''): 
  */
 export function wrapAtSpaces(line: string, columns: number, commands: readonly string[] = []): string {
   if (widthOf(line) <= columns) return line;
-  const glue = (command: string) => command.replaceAll(' ', '\0');
+  const glue = (command: string) => command.replaceAll(' ', fixedSpace);
   const glued = commands
     .reduce((text, command) => text.replaceAll(command, glue), line)
     .replaceAll(/(?:sudo )?kubectl (?:'[^']*'|[^;])*/g, glue);
@@ -149,7 +123,7 @@ export function wrapAtSpaces(line: string, columns: number, commands: readonly s
   const head = isTableRow ? lastColumnStart : indentation;
   const margin = isTableRow ? widthOf(head) : indentation.length + 2;
   const lines = wrapLines(glued.slice(head.length).split(' '), columns - margin);
-  return (head + lines.join(`\n${' '.repeat(margin)}`)).replaceAll('\0', ' ');
+  return (head + lines.join(`\n${' '.repeat(margin)}`)).replaceAll(fixedSpace, ' ');
 }
 
 const minWrapColumns = 20;

@@ -1,12 +1,7 @@
-/**
- * Orders names for people: cp2 before cp10, and ignoring case. `Intl.Collator` would do the same, but loading it takes
- * longer than a request to an agent.
- */
-export function compareNames(a: string, b: string): number {
-  const [keyA, keyB] = [sortKeyOf(a), sortKeyOf(b)];
-  return Number(keyA > keyB) - Number(keyA < keyB);
-}
+let collator: Intl.Collator | undefined;
 
-function sortKeyOf(name: string): string {
-  return name.toLowerCase().replaceAll(/\d+/g, (digits) => digits.padStart(20, '0'));
+/** Orders names for people, the same in every locale: cp2 before cp10, and ignoring case. */
+export function compareNames(a: string, b: string): number {
+  collator ??= new Intl.Collator('en', { numeric: true, sensitivity: 'accent' });
+  return collator.compare(a, b);
 }

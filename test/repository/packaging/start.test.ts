@@ -4,7 +4,8 @@ import { join } from 'node:path';
 import { expect, test } from '@jest/globals';
 import { builtModules, programFolder } from './built-modules.ts';
 
-const large = /^(?:@kubernetes\/client-node|@aws-sdk\/|@smithy\/|@azure\/|google-auth-library$|ssh2$|etcd3$)/;
+const large =
+  /^(?:@kubernetes\/client-node|@aws-sdk\/|@smithy\/|@azure\/|@google-cloud\/|google-auth-library$|ssh2$|etcd3$)/;
 const modules = builtModules();
 
 /** The packages in the module built from `source` and in all modules that it imports statically. */
@@ -39,7 +40,8 @@ test.each(['plugin/status/show.ts', 'plugin/commands/doctor/run-doctor.ts'])(
 );
 
 test('--help loads only the packages that parse the command line and measure text', () => {
-  expect(packagesLoadedWith('plugin/main.ts')).toEqual(['commander', 'get-east-asian-width']);
+  const measuresText = /ansi|width|^cli-truncate$/;
+  expect(packagesLoadedWith('plugin/main.ts').filter((name) => !measuresText.test(name))).toEqual(['commander']);
 });
 
 test('the Kubernetes client is a module of its own', () => {
