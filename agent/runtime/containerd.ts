@@ -62,7 +62,13 @@ async function runConfigCommand({ program = '' }: ContainerdCommand, args: reado
   // Use the unit's program only if it is containerd itself. A wrapper script might ignore our arguments and start the
   // daemon.
   const containerd = program.endsWith('/containerd') ? program : 'containerd';
-  return new Map(readToml(await run(['timeout', '5', containerd, ...args])));
+  const settings = readToml(await run(['timeout', '5', containerd, ...args]));
+  if (settings !== undefined) return settings;
+  throw new Failure({
+    reason: 'host-command-failed',
+    what: "cannot read containerd's settings",
+    why: `${containerd} ${args.join(' ')} did not print valid TOML`,
+  });
 }
 
 const maxFiles = 32;
@@ -79,7 +85,7 @@ export async function listContainerdFiles(
 ): Promise<string[]> {
   const files = new Set([mainFile]);
   for (const file of files) {
-    const imports = new Map(readToml(await root.readText(file).catch(() => ''))).get('imports');
+    const imports = readToml(await root.readText(file).catch(() => ''))?.get('imports');
     for (const pattern of (imports ?? (file === mainFile ? defaultImports : '')).split(',').filter(Boolean)) {
       const matches = await expandGlob(posix.resolve(posix.dirname(file), pattern), root).catch(() => []);
       for (const path of matches.slice(0, maxFiles - files.size)) files.add(path);

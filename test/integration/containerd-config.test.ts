@@ -146,9 +146,10 @@ describeEach(['1.6', '2'], ['2'])('containerd %s', (version) => {
     expect(steps).toContain(`correct ${path}`);
   });
 
-  test('shows a value that containerd rejects', async () => {
+  test("doesn't take a file with a wrong value for an empty one", async () => {
     const { evidence } = await doctorAfter({ [main]: original.replace('= true', '= True') }, 'toml');
-    expect(evidence).toContain(`- ${runc}.options.SystemdCgroup: true`);
+    expect(evidence).toContain(`${main} cannot be parsed`);
+    expect(evidence).not.toContain('sandbox_image');
   });
 
   if (version === '2') {

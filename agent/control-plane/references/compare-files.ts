@@ -248,7 +248,9 @@ async function compareFile(
   const problems = {
     missing: !exists,
     empty: isNeeded && stats?.isFile() === true && stats.size === 0,
-    invalid: (format !== undefined && settings === undefined) || path === context.containerd?.invalidFile,
+    // Only the runtime can judge its TOML files, because its parser may accept more than ours.
+    invalid:
+      format === 'toml' ? path === context.containerd?.invalidFile : format !== undefined && settings === undefined,
     'not-executable': uses.some(({ isProgram }) => isProgram) && ((stats?.mode ?? 0) & 0o111) === 0,
   };
   const comparisons = references.flatMap(({ reference, kind, expected }) =>

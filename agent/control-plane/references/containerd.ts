@@ -103,7 +103,8 @@ export async function convertToFileFormat(
   copy: { readonly text: string; readonly path: string },
   config: ContainerdConfig,
 ): Promise<NamedSettings | undefined> {
-  const settings = readNamedSettings(copy.text, 'toml') ?? noSettings;
+  const settings = readNamedSettings(copy.text, 'toml');
+  if (settings === undefined) return undefined;
   const formats = new Set([settings, file.settings].flatMap((candidate) => configVersionOf(candidate) ?? []));
   if (formats.size < 2) return settings;
   if (file.path !== config.files[0]?.path) return undefined;

@@ -17,7 +17,7 @@ import { serviceSettings, splitWords } from '../../runtime/systemd-unit.ts';
 export type FileFormat = 'pod' | 'yaml' | 'kubeconfig' | 'toml' | 'unit' | 'environment';
 type Setting = readonly [name: string, value: string];
 
-const readers: Readonly<Record<FileFormat, (text: string) => Setting[]>> = {
+const readers: Readonly<Record<Exclude<FileFormat, 'toml'>, (text: string) => Setting[]>> = {
   pod: (text) => flattenPod(parseMap(text)),
   yaml: (text) => flattenTree(parseMap(text)),
   // If a list has a single entry, leave its name out of the settings' keys, because entry names differ between nodes.
@@ -25,13 +25,13 @@ const readers: Readonly<Record<FileFormat, (text: string) => Setting[]>> = {
     Object.entries(parseMap(text)).flatMap(([name, value]) =>
       flattenTree(Array.isArray(value) && value.length === 1 ? value[0] : value, name),
     ),
-  toml: readToml,
   unit: flattenUnit,
   environment: (text) => Object.entries(readEnvironmentFile(text)).flatMap(flattenVariable),
 };
 
 /** The values of a repeated setting are joined by commas. Undefined if the text can't be parsed. */
 export function readNamedSettings(text: string, format: FileFormat): NamedSettings | undefined {
+  if (format === 'toml') return readToml(text);
   try {
     const groups = Map.groupBy(readers[format](text), ([name]) => name);
     return new Map([...groups].map(([name, group]) => [name, group.map(([, value]) => value).join()]));
