@@ -18,7 +18,7 @@ export interface ApiRequestBody {
 
 /**
  * Sends one request to the API server with the kubeconfig's credentials. client-node's generated API isn't used because
- * it takes 0.1 s to load and drops fields it doesn't know.
+ * it drops fields it doesn't know.
  * @returns the parsed JSON response.
  * @throws {ApiStatusError}
  */
