@@ -1,4 +1,5 @@
 /** Puts back one object. */
+import pRetry from 'p-retry';
 import { omitUndefined } from '../../core/base/encoding/defined.ts';
 import { advise, Failure, messageOf, catchFailure } from '../../core/base/errors/failure.ts';
 import { httpStatusOf } from '../../core/data/kubernetes/api-status.ts';
@@ -272,13 +273,8 @@ async function bindClaim(
 }
 
 async function retryOnConflict<Value>(attempt: () => Promise<Value>): Promise<Value> {
-  for (let attemptNumber = 1; ; attemptNumber += 1) {
-    try {
-      return await attempt();
-    } catch (error) {
-      if (httpStatusOf(error) !== 409 || attemptNumber === maxAttempts) throw error;
-    }
-  }
+  const shouldRetry = ({ error }: { readonly error: Error }) => httpStatusOf(error) === 409;
+  return await pRetry(attempt, { retries: maxAttempts - 1, minTimeout: 0, shouldRetry });
 }
 
 function undefinedIfEmpty(texts: readonly string[]): readonly string[] | undefined {

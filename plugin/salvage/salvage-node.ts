@@ -1,5 +1,6 @@
 /** Salvages a member's data through the agents, filling gaps from the other members and from backups. */
 import { writeFile } from 'node:fs/promises';
+import pRetry from 'p-retry';
 import { haveDiverged } from '../../core/cluster/view/compare-data.ts';
 import { writesMissingFromCluster } from '../../core/cluster/view/hazards.ts';
 import { memberGroupOfNode } from '../../core/cluster/view/view.ts';
@@ -216,13 +217,11 @@ async function fetchFilesWithRetry(
   request: FetchRequest,
   salvageContext: SalvageContext,
 ): ReturnType<typeof fetchFiles> {
-  for (let attempt = 1; ; attempt++) {
-    try {
-      return await fetchFiles(request, salvageContext);
-    } catch (error) {
-      if (attempt === maxAttempts || !(error instanceof Failure) || error.reason !== 'snapshot-changed') throw error;
-    }
-  }
+  return await pRetry(() => fetchFiles(request, salvageContext), {
+    retries: maxAttempts - 1,
+    minTimeout: 0,
+    shouldRetry: ({ error }) => error instanceof Failure && error.reason === 'snapshot-changed',
+  });
 }
 
 async function fetchFiles(

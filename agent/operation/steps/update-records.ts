@@ -1,3 +1,4 @@
+import pRetry from 'p-retry';
 import * as v from 'valibot';
 import { withRenewedCa } from '../../../core/cluster/certificates/authority.ts';
 import { editKubeconfig, readKubeconfig } from '../../../core/cluster/certificates/kubeconfig.ts';
@@ -114,23 +115,16 @@ export async function markControlPlaneNode(
   // Patch with the resource version, and retry on conflict. A patch replaces the whole list of taints, so it could
   // otherwise drop a taint that a controller has just added. A cloud controller never initializes a Node that has lost
   // its taint.
-  for (let attempt = 1; ; attempt++) {
+  const patchNode = async () => {
     const parsed = v.safeParse(nodeTaintsSchema, await api.get(path));
     if (!parsed.success) throw notRegisteredFailure(name);
     const { metadata, spec } = parsed.output;
     const missingTaints = taints.filter(
       ({ key, effect }) => !spec.taints.some((taint) => taint.key === key && taint.effect === effect),
     );
-    try {
-      await api.patch(path, {
-        metadata: { ...metadata, labels },
-        spec: { taints: [...spec.taints, ...missingTaints] },
-      });
-      return;
-    } catch (error) {
-      if (!isConflict(error) || attempt === maxConflicts) throw error;
-    }
-  }
+    await api.patch(path, { metadata: { ...metadata, labels }, spec: { taints: [...spec.taints, ...missingTaints] } });
+  };
+  await pRetry(patchNode, { retries: maxConflicts - 1, minTimeout: 0, shouldRetry: ({ error }) => isConflict(error) });
 }
 
 /** Changes the API servers' address in the ConfigMaps of kubeadm and kube-proxy. */
