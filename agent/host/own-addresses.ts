@@ -3,7 +3,7 @@ import { createSocket } from 'node:dgram';
 import { once } from 'node:events';
 import { isIPv6 } from 'node:net';
 import { networkInterfaces } from 'node:os';
-import { isInSubnet } from '../../core/base/network/proxy.ts';
+import { isInSubnet } from '../../core/base/network/subnet.ts';
 
 /**
  * Addresses reserved for documentation (RFC 5737, RFC 3849). No host has them, so a route lookup for them finds the

@@ -1,5 +1,6 @@
 /** The networks of a machine, as `ip address` lists them. Pure. */
-import { BlockList, isIP } from 'node:net';
+import { isIP } from 'node:net';
+import { isInSubnet } from '../../core/base/network/subnet.ts';
 
 export const containerBridge = /^(?:docker|br-[\da-f]{12}|virbr|cni|flannel|cilium|tunl|vxlan|kube-|nodelocal)/;
 
@@ -26,12 +27,8 @@ export function parseInterfaceAddress(text: string): InterfaceAddress {
   return { address, prefixLength: Number(length), interface: name };
 }
 
-export function isInSubnet(candidateAddress: string, { address, prefixLength }: InterfaceAddress): boolean {
-  if (isIP(candidateAddress) === 0 || isIP(candidateAddress) !== isIP(address)) return false;
-  const family = isIP(address) === 6 ? 'ipv6' : 'ipv4';
-  const subnet = new BlockList();
-  subnet.addSubnet(address, prefixLength, family);
-  return subnet.check(candidateAddress, family);
+export function isOnNetwork(candidateAddress: string, { address, prefixLength }: InterfaceAddress): boolean {
+  return isInSubnet(`${address}/${prefixLength}`, candidateAddress);
 }
 
 /** Narrows the addresses by each preference in turn, skipping any preference that none of them meets. */

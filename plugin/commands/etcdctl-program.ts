@@ -1,9 +1,9 @@
 /** The commands that we have when we are started as `etcdctl` or `etcdutl`. See etcdctl/DESIGN.md. */
 import { constants } from 'node:os';
+import { raceAbort } from '../../core/base/async/abort.ts';
 import { exitCode, Failure, type ExitCode } from '../../core/base/errors/failure.ts';
 import { minorOf } from '../../core/base/versions/etcd-versions.ts';
 import { programVersion, standInNotice } from '../../core/base/versions/version.ts';
-import { abortable } from '../connect/agent/dial-address.ts';
 import type { CommandContext } from '../connect/context.ts';
 import type { EtcdctlFormat } from '../report/etcdctl-format.ts';
 import { renderEtcdctlFailure } from '../report/failure.ts';
@@ -146,7 +146,7 @@ export async function runAsEtcdTool(tool: ToolName, args: readonly string[], con
     const call = new EtcdctlCall({ ...line, flags }, chooseFormat(flags.get('write-out'), found), context);
     command = found;
     const work = Promise.resolve(command.run(call, tool)).then((exit) => exit ?? exitCode.done);
-    return await (command.cleansUp ? work : abortable(work, signal));
+    return await (command.cleansUp ? work : raceAbort(work, signal));
   } catch (error) {
     const cause: unknown = signal.reason instanceof Failure && signal.reason.cause;
     // etcdctl doesn't handle signals, so the shell reports the signal.

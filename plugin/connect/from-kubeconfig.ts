@@ -1,3 +1,4 @@
+import { raceAbort } from '../../core/base/async/abort.ts';
 import { activeNodeRecords, type ApiServerRecord } from '../../core/cluster/access/register.ts';
 import { inLines, type Message } from '../../core/base/errors/advice.ts';
 import { advise, Failure, catchFailure } from '../../core/base/errors/failure.ts';
@@ -7,7 +8,6 @@ import { formatCount } from '../report/format-count.ts';
 import type { Terminal } from '../report/terminal.ts';
 import { accessDirectory, loadAccessFiles, findAccessFile, type LoadedAccessFile } from './agent/access-directory.ts';
 import { isExecTransportFailure, type ClusterConnection, type ConnectionBy } from './agent/connection.ts';
-import { abortable } from './agent/dial-address.ts';
 import { connectDirectly } from './agent/direct.ts';
 import { connectFromNode, type LocalNode } from './agent/from-node.ts';
 import { withConnectionReuse } from './agent/idle-connections.ts';
@@ -89,7 +89,7 @@ export async function connectToKubeconfigCluster(
     if (localNode !== undefined) {
       const connectLocal = once(() => connectFromNode(localNode, signal));
       const openLocal: ClusterConnection['open'] = async (node, signal) =>
-        (await abortable(connectLocal(), signal)).open(node, signal);
+        (await raceAbort(connectLocal(), signal)).open(node, signal);
       const open = openOrBypassKubelet(apiConnection, activeNodeRecords(localNode.state.register), openLocal, terminal);
       return await named(withConnectionReuse(open));
     }
@@ -97,7 +97,7 @@ export async function connectToKubeconfigCluster(
       return await named(withConnectionReuse(apiConnection.open));
     }
     const openDirect: ClusterConnection['open'] = async (node, signal) =>
-      (await abortable(connectDirect(), signal)).open(node, signal);
+      (await raceAbort(connectDirect(), signal)).open(node, signal);
     const open = openOrBypassKubelet(apiConnection, accessFile.access.nodes, openDirect, terminal);
     // Compare the UIDs, because a rebuilt cluster may have the same API server address as the cluster in the access
     // file.

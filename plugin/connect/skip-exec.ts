@@ -1,6 +1,7 @@
 import * as v from 'valibot';
+import { raceAbort } from '../../core/base/async/abort.ts';
 import type { NetworkAccessFile } from './agent/access-file-format.ts';
-import { abortable, dialAddress } from './agent/dial-address.ts';
+import { dialAddress } from './agent/dial-address.ts';
 import { PreopenedAgentConnections } from './agent/preopened-connections.ts';
 import type { ClusterConnection } from './agent/connection.ts';
 import type { KubeConfig } from './kubeconfig/client-node.ts';
@@ -31,7 +32,7 @@ export function preconnectToAgents(
   );
   const isAuthorized = canExecIntoAgentPods(config, signal).catch(() => false);
   const openDirect = async (name: string, openSignal: AbortSignal) => {
-    const [mayExec] = await abortable(
+    const [mayExec] = await raceAbort(
       Promise.all([isAuthorized, preopenedConnections.ready(name)]),
       AbortSignal.timeout(graceMs),
     );

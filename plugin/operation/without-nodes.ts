@@ -2,6 +2,7 @@
  * Runs a plan from this process, for members without a node. There is nowhere to keep a journal, so it supports only
  * steps that need no undo, and that are safe to repeat by running the command again.
  */
+import { raceAbort } from '../../core/base/async/abort.ts';
 import { omitUndefined } from '../../core/base/encoding/defined.ts';
 import { askMember } from '../../core/cluster/etcd/inspect-member.ts';
 import type { MemberEndpoint } from '../../core/cluster/etcd/member-client.ts';
@@ -16,7 +17,6 @@ import { allSteps, type NodeStep, type Plan } from '../../core/cluster/operation
 import { isAuthErrorText } from '../../core/base/protocol/auth-required.ts';
 import { scaledDelayMs } from '../../core/base/time/time-scale.ts';
 import type { GivenEndpoint } from '../connect/agent/connection.ts';
-import { abortable } from '../connect/agent/dial-address.ts';
 import type { CommandContext } from '../connect/context.ts';
 import { needsNodeFailure } from '../connect/endpoints/selection.ts';
 import { Progress } from '../report/progress.ts';
@@ -65,7 +65,7 @@ export async function runPlanWithoutNodes(
     signal.throwIfAborted();
     const start = new Date();
     records.push({ event: 'begun', step: step.id, at: start.toISOString() });
-    const result = await abortable(runStep(step, context), signal).catch((error: unknown) => {
+    const result = await raceAbort(runStep(step, context), signal).catch((error: unknown) => {
       throw memberNotRespondingFailure(error, step.node);
     });
     records.push({ event: 'done', step: step.id, at: new Date().toISOString(), tookMs: Date.now() - +start, result });

@@ -1,5 +1,5 @@
 import { freeBuffer } from '../../base/protocol/block-buffers.ts';
-import { streamUntilAborted } from './until-aborted.ts';
+import { streamUntilAborted } from '../../base/async/abort.ts';
 
 export interface UploadPart {
   /** Starts at 1. */

@@ -1,4 +1,5 @@
-import { BlockList, isIP } from 'node:net';
+import { isIP } from 'node:net';
+import { isInSubnet } from './subnet.ts';
 
 /**
  * Picks the proxy for a URL by kubectl's rules (golang.org/x/net/http/httpproxy). Node's own rules ignore CIDR ranges
@@ -37,21 +38,4 @@ function matchesNoProxyEntry(
   if (isIP(entryHost) !== 0) return isInSubnet(`${entryHost}/${isIP(entryHost) === 4 ? 32 : 128}`, host);
   const domain = entryHost.replace(/^\*/, '');
   return host.endsWith(domain.startsWith('.') ? domain : `.${domain}`) || host === domain;
-}
-
-/** @param network in CIDR notation. */
-export function isInSubnet(network: string, address: string): boolean {
-  const [baseAddress = '', prefixLength = ''] = network.split('/');
-  const [family, addressFamily] = [isIP(baseAddress), isIP(address)];
-  if (
-    family === 0 ||
-    addressFamily === 0 ||
-    !/^\d+$/.test(prefixLength) ||
-    Number(prefixLength) > (family === 4 ? 32 : 128)
-  ) {
-    return false;
-  }
-  const list = new BlockList();
-  list.addSubnet(baseAddress, Number(prefixLength), family === 4 ? 'ipv4' : 'ipv6');
-  return list.check(address, addressFamily === 4 ? 'ipv4' : 'ipv6');
 }

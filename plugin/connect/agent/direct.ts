@@ -1,4 +1,5 @@
 import { setTimeout as sleep } from 'node:timers/promises';
+import { raceAbort } from '../../../core/base/async/abort.ts';
 import type { AccessState } from '../../../core/cluster/access/messages.ts';
 import {
   signerRevocations,
@@ -14,7 +15,7 @@ import type { NetworkAccessFile } from './access-file-format.ts';
 import { AgentConnection } from './agent-connection.ts';
 import { RemoteSession, type AgentSession } from './agent-session.ts';
 import type { ClusterConnection, ConnectionBy } from './connection.ts';
-import { abortable, dialAddress, clusterNodeFromAddress, type AgentAddress } from './dial-address.ts';
+import { dialAddress, clusterNodeFromAddress, type AgentAddress } from './dial-address.ts';
 import { PreopenedAgentConnections } from './preopened-connections.ts';
 import { syncAccessFile } from './sync-access-file.ts';
 import { IdleConnectionPool, withConnectionReuse } from './idle-connections.ts';
@@ -61,7 +62,7 @@ export async function connectDirectly(options: {
       if (!hasNoNewAddress(agentAddress, savedAddressesByNode.get(name))) {
         return dialAddress(agentAddress, access, signal);
       }
-      return (await abortable(earlyConnections.take(name), signal)) ?? dialAddress(agentAddress, access, signal);
+      return (await raceAbort(earlyConnections.take(name), signal)) ?? dialAddress(agentAddress, access, signal);
     }, idlePool),
   };
 }

@@ -1,4 +1,5 @@
 import type { Duplex } from 'node:stream';
+import { raceAbort } from '../../../core/base/async/abort.ts';
 import type { DialCredentials } from '../../../core/cluster/access/dial.ts';
 import type { AccessState } from '../../../core/cluster/access/messages.ts';
 import { activeNodeRecords } from '../../../core/cluster/access/register.ts';
@@ -6,7 +7,7 @@ import { accessApi } from '../../../core/api/routes/access.ts';
 import { advise, Failure, systemErrorCode } from '../../../core/base/errors/failure.ts';
 import { RemoteSession } from './agent-session.ts';
 import type { ClusterConnection, ConnectionBy } from './connection.ts';
-import { abortable, dialAddress, clusterNodeFromAddress } from './dial-address.ts';
+import { dialAddress, clusterNodeFromAddress } from './dial-address.ts';
 import { PreopenedAgentConnections } from './preopened-connections.ts';
 import { withConnectionReuse } from './idle-connections.ts';
 import { openSocketStream } from './socket-stream.ts';
@@ -95,7 +96,7 @@ export async function connectThroughAgent(
     nodes: [entryNodeAddress, ...otherNodes.values()].map(clusterNodeFromAddress),
     open: withConnectionReuse<ClusterConnection['open']>(async ({ name }, abortSignal) => {
       if (name === entryNodeName) return openAgentSocket(abortSignal);
-      return (await abortable(earlyConnections.take(name), abortSignal)) ?? dial(name, abortSignal);
+      return (await raceAbort(earlyConnections.take(name), abortSignal)) ?? dial(name, abortSignal);
     }),
   };
 }

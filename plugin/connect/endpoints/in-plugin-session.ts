@@ -1,3 +1,4 @@
+import { raceAbort } from '../../../core/base/async/abort.ts';
 import type { AgentRequest } from '../../../core/api/routes/endpoint.ts';
 import { Failure, messageOf } from '../../../core/base/errors/failure.ts';
 import { isAuthErrorText } from '../../../core/base/protocol/auth-required.ts';
@@ -5,7 +6,6 @@ import { decodeJson } from '../../../core/base/protocol/decode.ts';
 import { failureFromRecord, failureToRecord } from '../../../core/base/protocol/failure-record.ts';
 import { matchRoute, type Routes } from '../../../core/api/server/route.ts';
 import { AgentSession, type StreamingResponse } from '../agent/agent-session.ts';
-import { abortable } from '../agent/dial-address.ts';
 import { needsNodeFailure } from './selection.ts';
 
 /**
@@ -45,7 +45,7 @@ export class InPluginSession extends AgentSession {
           throw needsNodeFailure('an upload');
         },
       });
-      const reply = await abortable(pendingReply, signal);
+      const reply = await raceAbort(pendingReply, signal);
       const { headers, bytes } = 'json' in reply ? { headers: {}, bytes: [JSON.stringify(reply.json)] } : reply;
       return { headers, bytes: this.#read(bytes, controller) };
     } catch (error) {

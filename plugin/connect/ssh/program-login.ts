@@ -8,7 +8,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { Failure, refusalFailure } from '../../../core/base/errors/failure.ts';
 import { quotedCommand } from '../../../core/base/text/shell.ts';
 import { findPrivateKeyProblem } from '../../../core/backups/store/sftp/private-key.ts';
-import { raceAbort } from '../../../core/backups/store/until-aborted.ts';
+import { raceAbort } from '../../../core/base/async/abort.ts';
 import { connectTimeoutMs, type SshConnection, keepaliveMs, type CommandResult } from './connection.ts';
 import { loginFailure, unreachableFailure, commandFailure, loginRefusedFailure } from './failures.ts';
 import type { LocalUser } from './local-user.ts';

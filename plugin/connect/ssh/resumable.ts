@@ -1,5 +1,5 @@
 import { exitCode, Failure } from '../../../core/base/errors/failure.ts';
-import { raceAbort } from '../../../core/backups/store/until-aborted.ts';
+import { raceAbort } from '../../../core/base/async/abort.ts';
 
 /** Wraps remote work that is safe to repeat: Ctrl-C returns immediately and tells the user how to resume. */
 export async function withResumeHintOnInterrupt<Result>(work: Promise<Result>, signal: AbortSignal): Promise<Result> {

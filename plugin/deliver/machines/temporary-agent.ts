@@ -2,7 +2,7 @@ import { join } from 'node:path';
 import type { Duplex } from 'node:stream';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { Failure, messageOf } from '../../../core/base/errors/failure.ts';
-import { raceAbort } from '../../../core/backups/store/until-aborted.ts';
+import { raceAbort } from '../../../core/base/async/abort.ts';
 import { openSocketStream } from '../../connect/agent/socket-stream.ts';
 import type { SshLogin } from '../../connect/ssh/agent-over-ssh.ts';
 import {

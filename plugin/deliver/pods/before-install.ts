@@ -6,7 +6,7 @@ import { Deadline } from '../../../core/base/time/deadline.ts';
 import { advise, Failure, catchFailure, asFailure, formatFailureSummary } from '../../../core/base/errors/failure.ts';
 import { once } from '../../../core/base/async/once.ts';
 import { keepPolling, pollUntil } from '../../../core/base/time/poll.ts';
-import { raceAbort } from '../../../core/backups/store/until-aborted.ts';
+import { raceAbort } from '../../../core/base/async/abort.ts';
 import { fetchMembers, queryNodeAgent } from '../../cluster/ask-agent.ts';
 import { isMemberListConclusive, localMemberOfAgent } from '../../cluster/inspect-cluster.ts';
 import { getNodeByName, type ClusterConnection, type ConnectionBy } from '../../connect/agent/connection.ts';

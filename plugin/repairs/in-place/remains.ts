@@ -1,5 +1,5 @@
 /** What is left of each node's configuration, and where the node is now. */
-import { BlockList, isIPv6 } from 'node:net';
+import { isInSubnet } from '../../../core/base/network/subnet.ts';
 import { inPlaceApi } from '../../../core/api/routes/in-place.ts';
 import { newMachineApi } from '../../../core/api/routes/new-machine.ts';
 import { findFlags } from '../../../core/base/files/settings.ts';
@@ -75,11 +75,8 @@ export function chooseAddress(
   const addresses = machineAddresses.filter(({ address }) => isMachineSpecific(address));
   const firstOwned = (wanted: readonly string[]) =>
     wanted.find((each) => addresses.some(({ address }) => address === each));
-  const isInOldNetwork = ({ address, cidr }: RemainsReply['addresses'][number]) => {
-    const [network, family] = [new BlockList(), isIPv6(address) ? 'ipv6' : 'ipv4'] as const;
-    network.addSubnet(address, Number(cidr.split('/')[1]), family);
-    return oldAddresses.some((oldAddress) => network.check(oldAddress, family));
-  };
+  const isInOldNetwork = ({ cidr }: RemainsReply['addresses'][number]) =>
+    oldAddresses.some((oldAddress) => isInSubnet(cidr, oldAddress));
   return (
     firstOwned(oldAddresses) ??
     addresses.find(isInOldNetwork)?.address ??

@@ -5,7 +5,7 @@ import { allSteps, type Plan } from '../../../core/cluster/operation/plan.ts';
 import { quotedCommand } from '../../../core/base/text/shell.ts';
 import type { InspectedWorker } from '../../cluster/inspect-workers.ts';
 import { kubeletUnitFiles, restartKubeletScript } from '../../cluster/kubelet-unit.ts';
-import { containerBridge, isInSubnet, preferAddresses } from '../../cluster/machine-networks.ts';
+import { containerBridge, isOnNetwork, preferAddresses } from '../../cluster/machine-networks.ts';
 
 export interface WorkerAddressChanges {
   /** The control plane's moves, if the kubelet still connects to an old address. */
@@ -58,8 +58,8 @@ export function workerAddressChanges(
       (network) => !containerBridge.test(network.interface),
       // An address without a subnet belongs to a tunnel, a pod's link or a virtual IP.
       ({ prefixLength }) => prefixLength < (isIP(from) === 6 ? 128 : 32),
-      (network) => isInSubnet(from, network),
-      (network) => currentServerAddresses.some((server) => isInSubnet(server, network)),
+      (network) => isOnNetwork(from, network),
+      (network) => currentServerAddresses.some((server) => isOnNetwork(server, network)),
     ]);
     return candidate === undefined || otherCandidates.length > 0 ? [] : [{ from, to: candidate.address }];
   });

@@ -6,7 +6,7 @@ import { findUnmountedFstabEntry, parseMountPoints } from '../../../core/base/fi
 import type { RuntimeReport } from '../../../core/base/protocol/new-machine.ts';
 import {
   containerBridge,
-  isInSubnet,
+  isOnNetwork,
   parseInterfaceAddress,
   preferAddresses,
   type InterfaceAddress,
@@ -152,7 +152,7 @@ export function parseMachineInspection(
   // workers are on that network, and SSH may have used a public interface.
   const preferences: ((network: InterfaceAddress) => boolean)[] = [
     (network) => network.address === host || network.address === sshAddress || !containerBridge.test(network.interface),
-    (network) => isInSubnet(oldAddress ?? '', network),
+    (network) => isOnNetwork(oldAddress ?? '', network),
     (network) => isIP(network.address) === isIP(oldAddress ?? ''),
     (network) => network.address === host,
     (network) => oldAddresses.has(network.address),

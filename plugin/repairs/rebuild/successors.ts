@@ -2,7 +2,7 @@
 import { isIP } from 'node:net';
 import type { HostMove } from '../../../core/cluster/operation/address-moves.ts';
 import { kubeadmSocketOf } from '../../../core/cluster/operation/node-registration.ts';
-import { containerBridge, isInSubnet, type InterfaceAddress } from '../../cluster/machine-networks.ts';
+import { containerBridge, isOnNetwork, type InterfaceAddress } from '../../cluster/machine-networks.ts';
 import type { BackedUpNode } from './old-node.ts';
 import type { MachineAddress, RebuildTarget } from './target.ts';
 
@@ -74,7 +74,7 @@ export function counterpartOf(
   if (isIP(host) === 0) return machine.name === node.name && machine.address === node.address ? host : machine.address;
   const usableInterfacesOn = (candidate: MachineAddress) => usableInterfaces(candidate, machines, isIP(host));
   const interfacesInSubnet = (candidate: MachineAddress) =>
-    usableInterfacesOn(candidate).filter((network) => isInSubnet(host, network));
+    usableInterfacesOn(candidate).filter((network) => isOnNetwork(host, network));
   const privateInterfaces = (candidate: MachineAddress) =>
     usableInterfacesOn(candidate).filter(({ address }) => isPrivate(host) && isPrivate(address));
   // The members can use a second network only if all of them are in it.
@@ -106,7 +106,7 @@ export function interfaceFor(
   const networks = machine.networks ?? [];
   const interfaceNames = machine.links ?? networks.map((network) => network.interface);
   const matchingInterfaces = networks
-    .filter((network) => virtualAddresses.some((address) => isInSubnet(address, network)))
+    .filter((network) => virtualAddresses.some((address) => isOnNetwork(address, network)))
     .map((network) => network.interface);
   if ((matchingInterfaces.length > 0 ? matchingInterfaces : interfaceNames).includes(oldInterface)) return oldInterface;
   return matchingInterfaces[0] ?? mainInterfaceOf(machine) ?? oldInterface;

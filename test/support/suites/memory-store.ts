@@ -1,7 +1,7 @@
 import { assertValidStoredFileName } from '../../../core/backups/store/names.ts';
 import { fileExistsRefusal, fileMissingFailure } from '../../../core/backups/store/store-failure.ts';
 import type { ReadRange, Store, StoredFile, WriteOptions, WriteResult } from '../../../core/backups/store/store.ts';
-import { streamUntilAborted } from '../../../core/backups/store/until-aborted.ts';
+import { streamUntilAborted } from '../../../core/base/async/abort.ts';
 
 /** The simplest implementation of the Store interface, in memory. */
 export class MemoryStore implements Store {

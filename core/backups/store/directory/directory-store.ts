@@ -16,7 +16,7 @@ import {
   unclassifiedStoreFailure,
 } from '../store-failure.ts';
 import type { NameRange, ReadRange, Store, StoredFile, WriteOptions, WriteResult } from '../store.ts';
-import { streamUntilAborted } from '../until-aborted.ts';
+import { streamUntilAborted } from '../../../base/async/abort.ts';
 import { FileSystemHangGuard } from './hang-guard.ts';
 import { AtomicFileWriter, removeDurably, syncDirectory } from '../../../base/files/durable.ts';
 

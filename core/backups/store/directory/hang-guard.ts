@@ -1,5 +1,5 @@
 import { advise, Failure } from '../../../base/errors/failure.ts';
-import { withAbortGracePeriod, raceAbort } from '../until-aborted.ts';
+import { withAbortGracePeriod, raceAbort } from '../../../base/async/abort.ts';
 
 /**
  * How long to keep waiting for a file system call after an abort. On a healthy disk, the call can finish and clean up

@@ -7,7 +7,7 @@ import type { OpenStoreOptions } from '../open-options.ts';
 import type { StoreUrl } from '../parse-store-url.ts';
 import { fileExistsRefusal, fileMissingFailure, storeInterruptedFailure } from '../store-failure.ts';
 import type { ReadRange, Store, StoredFile, WriteOptions, WriteResult } from '../store.ts';
-import { raceAbort, streamUntilAborted } from '../until-aborted.ts';
+import { raceAbort, streamUntilAborted } from '../../../base/async/abort.ts';
 import { findExecStoreProgram } from './find-program.ts';
 import { runProgram, writeToProgramStdin, type RunningProgram } from './run-program.ts';
 

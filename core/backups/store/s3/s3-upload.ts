@@ -11,7 +11,7 @@ import { messageOf } from '../../../base/errors/failure.ts';
 import { uploadInParts, type UploadPart } from '../send-in-parts.ts';
 import { storeFullFailure } from '../store-failure.ts';
 import type { WriteOptions } from '../store.ts';
-import { withAbortGracePeriod } from '../until-aborted.ts';
+import { withAbortGracePeriod } from '../../../base/async/abort.ts';
 import type { S3Session } from './s3-client.ts';
 import { parseS3Error } from './s3-failure.ts';
 

@@ -5,7 +5,7 @@ import { requireFreeSpace, type FreeSpace } from '../../../base/files/free-space
 import { isValidStoredFileName, finalNameOfPartFile, assertValidStoredFileName, uniquePartFileName } from '../names.ts';
 import { fileMissingFailure, storeInterruptedFailure, fileExistsRefusal, storeFullFailure } from '../store-failure.ts';
 import type { ReadRange, Store, StoredFile, WriteOptions, WriteResult } from '../store.ts';
-import { raceAbort, streamUntilAborted, withAbortGracePeriod } from '../until-aborted.ts';
+import { raceAbort, streamUntilAborted, withAbortGracePeriod } from '../../../base/async/abort.ts';
 import { ErrorTrackingSource } from '../error-tracking-source.ts';
 import { connectSftp, type SftpServer } from './connect-sftp.ts';
 import {

@@ -1,7 +1,7 @@
 import { expect, test } from '@jest/globals';
 import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
-import { streamUntilAborted } from '../../../../core/backups/store/until-aborted.ts';
+import { streamUntilAborted } from '../../../../core/base/async/abort.ts';
 
 test("an abortable stream doesn't keep chunks in memory after yielding them", async () => {
   setFlagsFromString('--expose-gc');
