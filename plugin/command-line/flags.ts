@@ -14,7 +14,7 @@ export interface FlagDetails {
   /** Environment variable that can be set instead. */
   readonly variable?: string;
   readonly hidden?: boolean;
-  /** Other long names that work too, hidden from the help. */
+  /** etcdctl's names for the same flag, hidden from the help. */
   readonly aliases?: readonly string[];
   /** The property name under which the command receives the value. Defaults to the flag's name in camel case. */
   readonly field?: string;
@@ -164,7 +164,7 @@ export const temporaryPodsFlag = {
 
 /** Chooses the member whose data a command uses. */
 export function sourceNodeFlag(text: string): Record<'--node <node>', Renamed<'from'>> {
-  return { '--node <node>': { text, aliases: ['--from'], field: 'from' } };
+  return { '--node <node>': { text, field: 'from' } };
 }
 
 /** For commands that read keys. */
@@ -209,9 +209,7 @@ export const trustPeerUrlFlag = {
 } as const;
 
 /** For commands that write a file. */
-export const overwriteFlag = {
-  '--overwrite': { text: 'Overwrite an existing file', aliases: ['--force'], field: 'force' },
-} as const;
+export const overwriteFlag = { '--overwrite': { text: 'Overwrite an existing file', field: 'force' } } as const;
 
 /** Every command that runs an operation gets these flags from `defineCommand`. */
 export const rollbackFlags = {

@@ -11,7 +11,6 @@ import {
 export const putBackCommandFlags = {
   '--snapshot <snapshot>': {
     text: 'Snapshot to take it from: file, data directory, - for standard input, URL, name in --store, or latest',
-    aliases: ['--from'],
     field: 'from',
   },
   '--revision <number>': 'Older revision to take it from: of the snapshot, or without --snapshot of the running etcd',

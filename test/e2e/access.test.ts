@@ -117,7 +117,7 @@ describe('permissions and kubeconfig', () => {
       await stage.kubectl('create', 'clusterrolebinding', account, '--clusterrole=kubectl-etcd-operator', subject);
       await stage.kubectl('-n', 'kubectl-etcd', 'create', 'role', account, '--verb=list', '--resource=pods');
       await stage.kubectl('-n', 'kubectl-etcd', 'create', 'rolebinding', account, `--role=${account}`, subject);
-      const noExec = await stage.plugin(['snapshot', 'save', 'x.db', '--from', 'cp2', ...flags]);
+      const noExec = await stage.plugin(['snapshot', 'save', 'x.db', '--node', 'cp2', ...flags]);
       expectCode(noExec, 1);
       expect(noExec.stderr).toMatch(/error: you may not exec into the agent.*pods\/exec.*\n {2}node {2}cp2\n/);
       await stage.kubectl('-n', 'kubectl-etcd', 'delete', 'rolebinding', account);
@@ -201,7 +201,7 @@ describe('clock skew', () => {
     async (direction) => {
       await using _ = await agentClock(stage, 'cp2', offsets[direction]);
       expect(done(await stage.status(['--access', stage.accessFile])).document.quorum?.healthy).toBe(3);
-      done(await straight(['snapshot', 'save', `node-${direction}.db`, '--from', 'cp2']));
+      done(await straight(['snapshot', 'save', `node-${direction}.db`, '--node', 'cp2']));
       for (const node of ['cp1', 'cp2']) done(await stage.there(node, ['status']));
       const file = join(stage.work, `node-${direction}.json`);
       done(await straight(['access', 'save', file, '--name', `node-${direction}`]));

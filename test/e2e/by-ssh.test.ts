@@ -48,7 +48,7 @@ describe('install --ssh', () => {
       const declared = await plugin('doctor', '--dead', 'cp2,cp3');
       expect(declared.stdout + declared.stderr).toContain('recover --dead cp2 --dead cp3');
       const consent = ['--yes', '--cluster-name', clusterName];
-      const recovered = await plugin('recover', '--from', 'cp1', '--dead', 'cp2,cp3', ...consent);
+      const recovered = await plugin('recover', '--node', 'cp1', '--dead', 'cp2,cp3', ...consent);
       expectCode(recovered, 0);
       expect(await stage.kubectl('get', 'namespaces', '-o', 'name')).toContain('namespace/kube-system');
     },

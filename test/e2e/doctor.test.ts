@@ -108,7 +108,7 @@ describe('doctor', () => {
     async () => {
       const file = { node: 'cp2', path: `${pki}/etcd/server.crt` };
       await using _ = await replaced(stage, { ...file, content: await expiredCertificate(stage, file) });
-      const { stdout, stderr } = expectCode(await stage.plugin(['snapshot', 'save', 'c.db', '--from', 'cp2']), 1);
+      const { stdout, stderr } = expectCode(await stage.plugin(['snapshot', 'save', 'c.db', '--node', 'cp2']), 1);
       expect(stdout).toBe('');
       expect(stderr).toContain(`error: the certificate ${file.path} has expired\n  node  cp2\n`);
       expect(stderr).toMatch(/why +it was valid until 2020-12-31T00:00:00Z\n +next +kubectl etcd certs check/);

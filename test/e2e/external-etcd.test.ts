@@ -147,7 +147,7 @@ describe.each(externalSetups)('external etcd (%s)', (externalEtcd) => {
   story('recover continues from one survivor, and points the API server at it', async () => {
     await stage.kubectl('create', 'configmap', 'last');
     await stage.lab.happens('power-cut', 'etcd2', 'etcd3');
-    await run('recover', '--from', 'etcd1', '--dead', 'etcd2,etcd3', ...consent);
+    await run('recover', '--node', 'etcd1', '--dead', 'etcd2,etcd3', ...consent);
     expect(await configMaps()).toContain('last');
     expect(await etcdServers()).toBe('etcd-servers=https://10.99.0.21:2379\n');
     await stage.lab.happens('boot', 'etcd2');

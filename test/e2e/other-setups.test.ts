@@ -112,7 +112,7 @@ describe('three nodes with non-standard setups', () => {
       expect(['cp1', 'cp2']).toContain(node);
 
       // Only cp2 knows about the second etcd.
-      const told = await past('snapshot', 'save', 'told.db', '--from', 'cp2');
+      const told = await past('snapshot', 'save', 'told.db', '--node', 'cp2');
       expect(told.stderr).toMatch(/not contain the data of etcd-events/);
 
       const { stdout: advice } = await past('doctor');

@@ -34,7 +34,7 @@ async function expectQuorumLost(): Promise<void> {
   const row = document.members.find(({ node }) => node === 'cp1');
   expect(row).toMatchObject({ status: 'running, cannot commit' });
   expect(document.problems[0]?.next).toBe('kubectl etcd snapshot save --node cp1');
-  const saved = await stage.plugin(['snapshot', 'save', 'survivor.db', '--force', '--from', 'cp1']);
+  const saved = await stage.plugin(['snapshot', 'save', 'survivor.db', '--overwrite', '--node', 'cp1']);
   expectCode(saved, 3);
   expectCode(await stage.plugin(['snapshot', 'verify', 'survivor.db']), 0);
 }
@@ -60,7 +60,7 @@ describe('a member that does not answer', () => {
       expectCode(saved, 0);
       const { node } = JSON.parse(saved.stdout) as { node: string };
       expect([follower, leader]).not.toContain(node);
-      const refused = await stage.plugin(['snapshot', 'save', 'from-paused.db', '--from', follower]);
+      const refused = await stage.plugin(['snapshot', 'save', 'from-paused.db', '--node', follower]);
       expectCode(refused, 1);
       expect(refused.stderr).toMatch(
         new RegExp(`^error: etcd does not answer\n {2}node {2}${follower}\n {2}why {3}.*\n {2}next `, 'm'),
@@ -98,7 +98,7 @@ describe('with the API servers running', () => {
     'reaches the agent directly when a stopped kubelet prevents exec',
     async () => {
       await using _ = await withoutKubelet(stage, 'cp2');
-      const saved = await stage.plugin(['snapshot', 'save', 'no-kubelet.db', '--from', 'cp2']);
+      const saved = await stage.plugin(['snapshot', 'save', 'no-kubelet.db', '--node', 'cp2']);
       expectCode(saved, 0);
       const logs = await stage.plugin(['logs', 'cp2']);
       expectCode(logs, 0);

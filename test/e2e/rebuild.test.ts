@@ -111,7 +111,7 @@ describe('rebuild', () => {
   };
   const rebuildArguments = [
     'rebuild',
-    '--from',
+    '--snapshot',
     bucket,
     '--ssh',
     'deploy@ssh-cp1,deploy@ssh-cp2,deploy@ssh-cp3',

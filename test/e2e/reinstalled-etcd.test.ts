@@ -170,7 +170,7 @@ story('a key or a machine that is missing from the newest backup is found in an 
   const findCaKeys = () => Promise.all(etcdMachines.map((machine) => stage.shell(machine, `find ${ssl} -name ca.key`)));
 
   await stage.lab.happens('wipe', 'etcd1', 'etcd3');
-  await run(0, 'recover', '--from', 'etcd2', ...allMachines, ...consent);
+  await run(0, 'recover', '--node', 'etcd2', ...allMachines, ...consent);
   await run([0, 3], 'schedule', 'run', 'older');
   const report = await fix();
   expect(report).toMatch(/Its own certificates come from the backup \S+ It also gets back the key of etcd's CA/);

@@ -187,7 +187,7 @@ describe('misconfigured clusters', () => {
       const version = await stage.plugin(['version']);
       expect({ code: version.code, says: /^cp3 .*no agent/m.test(version.stdout) }).toEqual({ code: 3, says: true });
       expectCode(await stage.plugin(['snapshot', 'save', 'elsewhere.db']), 0);
-      const here = await stage.plugin(['snapshot', 'save', 'here.db', '--from', node]);
+      const here = await stage.plugin(['snapshot', 'save', 'here.db', '--node', node]);
       expectCode(here, 1);
       expect(here.stderr).toMatch(/error: there is no agent\n {2}node {2}cp3\n {2}next {2}kubectl etcd install/);
     },
@@ -220,7 +220,7 @@ describe('misconfigured clusters', () => {
       const edit = `sed -i 's#--etcd-servers=.*#--etcd-servers=${endpoint}#' kube-apiserver.yaml`;
       await stage.shell(node, `cd /etc/kubernetes/manifests && rm etcd.yaml && ${edit}`);
       await untilEtcd(stage, node, 'gone');
-      const ran = await stage.plugin(['snapshot', 'save', 'x.db', '--from', node, '--access', stage.accessFile]);
+      const ran = await stage.plugin(['snapshot', 'save', 'x.db', '--node', node, '--access', stage.accessFile]);
       expect(expectCode(ran, 1).stderr).toContain(endpoint);
       expect(ran.stderr).toMatch(/next /);
     },

@@ -63,16 +63,16 @@ describe('snapshot save', () => {
   );
 
   test(
-    'saves from the named node under a default name, and --force replaces the file and its manifest together',
+    'saves from the named node under a default name, and --overwrite replaces the file and its manifest together',
     async () => {
-      const { node, file } = await save('kept/', '--from', 'cp1');
+      const { node, file } = await save('kept/', '--node', 'cp1');
       expect(node).toBe('cp1');
       expect(file).toMatch(/^kept\/demo-\d{8}T\d{6}Z\.db$/);
       for (const other of ['cp2', 'cp3']) {
-        expect(await save(file, '--force', '--from', other)).toMatchObject({ node: other });
+        expect(await save(file, '--overwrite', '--node', other)).toMatchObject({ node: other });
         expect(done(await stage.plugin(['snapshot', 'verify', file])).stdout).toContain('its manifest matches');
       }
-      const unknown = expectCode(await stage.plugin(['snapshot', 'save', 'kept/x.db', '--from', 'worker-1']), 2);
+      const unknown = expectCode(await stage.plugin(['snapshot', 'save', 'kept/x.db', '--node', 'worker-1']), 2);
       expect(unknown.stdout).toBe('');
       expect(unknown.stderr).toContain('cp1, cp2, cp3');
       expect(readdirSync(join(stage.work, 'kept'))).toHaveLength(2);
@@ -108,7 +108,7 @@ describe('faults during a save', () => {
   async function save(file: string, happens: (child: ChildProcess) => Promise<unknown>, ...flags: string[]) {
     let happenedMs = Number.NaN;
     let happening: Promise<unknown> = Promise.resolve();
-    const ran = await stage.plugin(['snapshot', 'save', file, '--from', node, ...flags], {
+    const ran = await stage.plugin(['snapshot', 'save', file, '--node', node, ...flags], {
       // Without an access file, the plugin must go through the API server.
       environment: { HOME: join(stage.work, 'nobody') },
       meanwhile: (child) => {

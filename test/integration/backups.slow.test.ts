@@ -87,7 +87,7 @@ describe('snapshots in stores, in sequence', () => {
       expect(snapshots(folder)).toEqual([expect.stringMatching(name)]);
     }
     for (const how of [[], sealed]) {
-      expect(await plugin(['snapshot', 'save', 'one.db', '--force', ...how])).toMatchObject({ code: 0 });
+      expect(await plugin(['snapshot', 'save', 'one.db', '--overwrite', ...how])).toMatchObject({ code: 0 });
       const { ino } = statSync(join(work, 'one.db'));
       expect(await plugin(['snapshot', 'save', './one.db', ...how])).toMatchObject({ code: 5 });
       expect(statSync(join(work, 'one.db'))).toMatchObject({ ino });
@@ -296,7 +296,7 @@ describe('snapshots in stores, in sequence', () => {
     expect(known()).toMatchObject([{ name: 'nas', url }]);
     expect(await plugin(['store', 'add', 'nas', url])).toMatchObject({ code: 5 });
     // Replacing the store keeps its encryption.
-    const again = await plugin(['store', 'add', 'nas', url, '--replace']);
+    const again = await plugin(['store', 'add', 'nas', url, '--overwrite']);
     expectCode(again, 0);
     expect(again.stderr).toContain(`Encryption is unchanged: ${recipient}\n`);
     expect(await plugin(['store', 'list', '-o', 'name'])).toMatchObject({ code: 0, stdout: 'store/nas\n' });
@@ -365,7 +365,7 @@ describe('snapshots in stores, in sequence', () => {
     expect([url, '0 2 * * *'].map(nodesThatKnow)).toEqual([3, 3]);
     const kept = files('nodes');
     expect(await plugin(['schedule', 'remove', 'nightly'])).toMatchObject({ code: 0 });
-    expect(await plugin(['store', 'add', 'nas', url, '--replace', '--no-encryption'])).toMatchObject({ code: 0 });
+    expect(await plugin(['store', 'add', 'nas', url, '--overwrite', '--no-encryption'])).toMatchObject({ code: 0 });
     const [clear] = (JSON.parse((await plugin(['store', 'list', '-o', 'json'])).stdout) as { stores: object[] }).stores;
     expect(clear).toMatchObject({ name: 'nas', encryptTo: [] });
     expect(await plugin(['store', 'remove', 'nas', '--yes', '--cluster-name', 'local'])).toMatchObject({ code: 0 });

@@ -145,7 +145,7 @@ test('sound members agree during writes and compactions, and etcd is never asked
   const hashesBefore = await countHashes();
   expect(hashesBefore).not.toContain('none');
   const compare = async (node: string) =>
-    (await outputOf<SnapshotManifest>('snapshot', 'save', `node://${work}/busy`, '--no-encryption', '--from', node))
+    (await outputOf<SnapshotManifest>('snapshot', 'save', `node://${work}/busy`, '--no-encryption', '--node', node))
       .compared?.result;
   const start = Number((await putHundred('/churn/0/', 1)).header.revision);
   const load = { revision: start, compacted: start, compactUpTo: start, isOver: false };
@@ -182,15 +182,15 @@ test('sound members agree during writes and compactions, and etcd is never asked
 
 testAll('a store whose parent directory is missing is an error, and the agent keeps running', async () => {
   const ran = expectCode(
-    await plugin('snapshot', 'save', `node://${work}/missing/parent/dir`, '--no-encryption', '--from', 'n1'),
+    await plugin('snapshot', 'save', `node://${work}/missing/parent/dir`, '--no-encryption', '--node', 'n1'),
     1,
   );
   expect(ran.stderr).toContain('there is no directory');
-  done(await plugin('snapshot', 'save', 'alive.db', '--from', 'n1'));
+  done(await plugin('snapshot', 'save', 'alive.db', '--node', 'n1'));
   expect(cluster.member('n1').agent.exitCode).toBeNull();
 });
 
-describe('a member selected with --from', () => {
+describe('a member selected with --node', () => {
   testRows<[how: 'page' | 'record', to: string]>({
     usual: [['record', 'disk']],
     others: [
@@ -202,7 +202,7 @@ describe('a member selected with --from', () => {
     async (how, to) => {
       const before = stored();
       const repair = await spoil('n2', how);
-      const ran = expectCode(await plugin('snapshot', 'save', ...to.split(' '), '--from', 'n2'), 1);
+      const ran = expectCode(await plugin('snapshot', 'save', ...to.split(' '), '--node', 'n2'), 1);
       expect(ran.stderr).toMatch(/database is damaged\s+node  n2[^]*page \d+/);
       expect({
         stored: stored(),
@@ -212,16 +212,16 @@ describe('a member selected with --from', () => {
       const { members } = await outputOf<StatusDocument>('status');
       expect(members.map(({ status }) => status)).toEqual(['healthy', 'database damaged', 'healthy']);
       await repair();
-      done(await plugin('snapshot', 'save', 'repaired.db', '--from', 'n2', '--force'));
+      done(await plugin('snapshot', 'save', 'repaired.db', '--node', 'n2', '--overwrite'));
       expect(await damagedByDoctor()).toEqual([]);
     },
   );
 
   test('can be saved with --allow-damaged, but import and copy refuse the damaged snapshot', async () => {
     const repair = await spoil('n2');
-    expectCode(await plugin('snapshot', 'save', 'damaged.db', '--from', 'n2', '--allow-damaged'), 3);
+    expectCode(await plugin('snapshot', 'save', 'damaged.db', '--node', 'n2', '--allow-damaged'), 3);
     await repair();
-    done(await plugin('snapshot', 'save', 'sound.db', '--from', 'n2'));
+    done(await plugin('snapshot', 'save', 'sound.db', '--node', 'n2'));
     expect(existsSync(join(work, 'damaged.db.json'))).toBe(false);
     expect(expectCode(await plugin('snapshot', 'import', 'damaged.db', './other'), 5).stderr).toContain('is damaged');
     // Write the manifest that an older version would have written.
@@ -272,14 +272,14 @@ test('a member with a corrupt value is outvoted and reported, and without a majo
     );
   await alterValue(first, 'x');
   // A backup from another member reveals it too.
-  const saved = await outputOf<SnapshotManifest>('snapshot', 'save', 'disk', '--from', second);
+  const saved = await outputOf<SnapshotManifest>('snapshot', 'save', 'disk', '--node', second);
   expect(saved.compared).toEqual({ result: 'agrees' });
   expect(await damagedByStatus()).toEqual([first]);
-  const refused = expectCode(await plugin('snapshot', 'save', 'disk', '--from', first), 1);
+  const refused = expectCode(await plugin('snapshot', 'save', 'disk', '--node', first), 1);
   expect(refused.stderr).toContain('its data differs from that of');
   expect((await outputOf<SnapshotManifest>('snapshot', 'save', 'majority.db')).node).not.toBe(first);
   // Passing the page check doesn't clear the report.
-  done(await plugin('snapshot', 'save', 'outvoted.db', '--from', first));
+  done(await plugin('snapshot', 'save', 'outvoted.db', '--node', first));
   expect(await damagedByStatus()).toEqual([first]);
 
   const agreed = await outputOf<{ name: string }>('schedule', 'run', 'main');
@@ -291,7 +291,7 @@ test('a member with a corrupt value is outvoted and reported, and without a majo
   expect(expectCode(restore, 5).stderr).toContain('may hold corrupt values');
 
   for (const node of [first, second]) await alterValue(node, 'v');
-  done(await plugin('snapshot', 'save', 'disk', '--from', first));
+  done(await plugin('snapshot', 'save', 'disk', '--node', first));
   expect(await damagedByStatus()).toEqual([]);
   done(await plugin('schedule', 'run', 'main'));
   expect(stored()).not.toContain(agreed.name);
@@ -333,7 +333,7 @@ testAll(
     done(await plugin('member', 'move-leader', 'n1'));
     for (const node of ['n1', 'n2']) {
       await spoil(node);
-      expectCode(await plugin('snapshot', 'save', 'refused.db', '--from', node), 1);
+      expectCode(await plugin('snapshot', 'save', 'refused.db', '--node', node), 1);
     }
     for (const node of nodes) {
       expect(expectCode(await plugin('member', 'rejoin', node, ...consent), 5).stderr).toContain('could get a copy');
@@ -344,7 +344,7 @@ testAll(
       'member rejoin n1',
       'member rejoin n2',
     ]);
-    for (const node of nodes) done(await plugin('snapshot', 'save', `sound-${node}.db`, '--from', node));
+    for (const node of nodes) done(await plugin('snapshot', 'save', `sound-${node}.db`, '--node', node));
   },
   2 * caseMs,
 );

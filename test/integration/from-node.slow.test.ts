@@ -54,7 +54,7 @@ describe('without a kubeconfig or access file', () => {
       /^CLUSTER prod {3}MEMBERS 3 of 3 healthy {3}QUORUM 2, may lose 1( {3}NO BACKUP SCHEDULE)?$/,
     );
     expect((await plugin(['logs', 'n1', '--tail', '1'])).stdout).not.toBe('');
-    expect(await plugin(['snapshot', 'save', 's.db', '--from', 'n3'])).toMatchObject({ code: 0 });
+    expect(await plugin(['snapshot', 'save', 's.db', '--node', 'n3'])).toMatchObject({ code: 0 });
     expectCode(await plugin(['snapshot', 'verify', 's.db']), 0);
     // No extra certificate was registered.
     const list = await plugin(['access', 'list', '-o', 'json']);
@@ -203,7 +203,7 @@ describe('with a kubeconfig whose API server is down', () => {
     const file = join(work, 'earlier/.kube/kubectl-etcd/prod.json');
     await writeAccessFile(file, stale, 'always');
     const more = { HOME: join(work, 'earlier'), KUBECONFIG: kubeconfig(apiServer.url, api) };
-    const saved = await plugin(['access', 'save', '--force'], onNode('n2', more));
+    const saved = await plugin(['access', 'save', '--overwrite'], onNode('n2', more));
     expect(saved.stderr).toMatch(/cannot use \S*prod\.json: .*; reaching the agents from this node, n2 \(3 nodes\)/);
     expectCode(saved, 0);
     expectCode(await plugin(['status', '--access', file]), 0);

@@ -103,13 +103,13 @@ describeEach(etcdVersions, ['3.5'])('etcd %s, three members', (version) => {
     }
   }, 30_000);
 
-  test('save refuses an existing file without --force and a missing directory, and leaves no .part file', async () => {
+  test('save refuses an existing file without --overwrite and a missing directory, and leaves no .part file', async () => {
     writeFileSync(join(work, 'mine.db'), 'mine');
     const refused = await plugin(['snapshot', 'save', 'mine.db']);
     expect(refused).toMatchObject({ code: 5, stdout: '' });
     expect(refused.stderr).toMatch(/mine\.db exists[^]*--overwrite/);
     expect(readFileSync(join(work, 'mine.db'), 'utf8')).toBe('mine');
-    expectCode(await plugin(['snapshot', 'save', 'mine.db', '--force']), 0);
+    expectCode(await plugin(['snapshot', 'save', 'mine.db', '--overwrite']), 0);
     expectCode(await plugin(['snapshot', 'verify', 'mine.db']), 0);
     const missing = await plugin(['snapshot', 'save', 'no/such/place.db']);
     expect(expectCode(missing, 5).stdout).toBe('');
@@ -204,8 +204,8 @@ describeEach(etcdVersions, ['3.5'])('etcd %s, three members', (version) => {
         child.stdout?.once('data', () => {
           child.stdout?.destroy();
           // A closed pipe is only noticed on the next write, and each snapshot adds a few log lines.
-          void plugin(['snapshot', 'save', 'lines-1.db', '--from', 'n1']).then(() =>
-            plugin(['snapshot', 'save', 'lines-2.db', '--from', 'n1']),
+          void plugin(['snapshot', 'save', 'lines-1.db', '--node', 'n1']).then(() =>
+            plugin(['snapshot', 'save', 'lines-2.db', '--node', 'n1']),
           );
         }),
     });
@@ -232,12 +232,12 @@ describeEach(etcdVersions, ['3.5'])('etcd %s, three members', (version) => {
     const { code, document } = await status();
     expect(code).toBe(0);
     expect(document.members.every(({ healthy }) => healthy)).toBe(true);
-    const ran = await plugin(['snapshot', 'save', 'n2.db', '--from', 'n2']);
+    const ran = await plugin(['snapshot', 'save', 'n2.db', '--node', 'n2']);
     expectCode(ran, 1);
     expect(ran.stderr).toContain('n2');
     expect(readdirSync(work).filter((name) => name.startsWith('n2.db'))).toEqual([]);
     await cluster.restartAgent('n2');
-    expectCode(await plugin(['snapshot', 'save', 'n2.db', '--from', 'n2']), 0);
+    expectCode(await plugin(['snapshot', 'save', 'n2.db', '--node', 'n2']), 0);
   });
 
   test('status reports degraded with one member dead and lost quorum with two, and save still works', async () => {
@@ -286,7 +286,7 @@ describeEach(etcdVersions, ['3.5'])('etcd %s, three members', (version) => {
       etcdctlGiven(randomBytes(900_000).toString('base64'), 'put', `/registry/large/${key}`);
     }
     let killedMs = 0;
-    const ran = await plugin(['snapshot', 'save', 'cut.db', '--from', 'n2'], {
+    const ran = await plugin(['snapshot', 'save', 'cut.db', '--node', 'n2'], {
       meanwhile: (child) => {
         child.stderr?.once('data', () => {
           child.kill('SIGSTOP');

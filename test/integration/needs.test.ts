@@ -227,7 +227,7 @@ describe('recover', () => {
     async (method) => {
       using _ = lostAddress('n1');
       await expectRefused(
-        ['recover', '--from', 'n1', '--method', method, '--dry-run'],
+        ['recover', '--node', 'n1', '--method', method, '--dry-run'],
         /listens on 203.0.113.77[^]*n1/,
       );
       expect(existsSync(join(cluster.member('n1').directory, 'data-kubectl-etcd'))).toBe(false);
@@ -236,7 +236,7 @@ describe('recover', () => {
 
   testAll('leaves out a node other than the survivor if its etcd could not start', async () => {
     using _ = lostAddress('n3');
-    const ran = await plugin('recover', '--from', 'n1', '--dry-run');
+    const ran = await plugin('recover', '--node', 'n1', '--dry-run');
     expectCode(ran, 0);
     expect(ran.stdout).toMatch(/then bring back n2\n[^]*n3.*listens on 203.0.113.77/);
   });

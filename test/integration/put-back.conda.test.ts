@@ -322,7 +322,7 @@ describe('other objects', () => {
       expect(expectCode(await here.putBack(name), 5).stderr).toContain('Namespace ending is being deleted');
     }
     await here.save('late');
-    const late = await kubernetes.plugin('snapshot', 'put-back', 'namespace/ending', '--from', 'late.db');
+    const late = await kubernetes.plugin('snapshot', 'put-back', 'namespace/ending', '--snapshot', 'late.db');
     expect(expectCode(late, 5).stderr).toContain('was already being deleted in late.db');
   });
 

@@ -198,20 +198,20 @@ describeEach(etcdVersions, ['3.5'])('etcd %s', (version) => {
 
     test('gives the right exit codes for a missing file and an unknown node', async () => {
       expect(await plugin('snapshot', 'diff', 'none.db')).toMatchObject({ code: 1, stdout: '' });
-      expect(await plugin('snapshot', 'diff', 's.db', '--from', 'n9')).toMatchObject({ code: 2, stdout: '' });
+      expect(await plugin('snapshot', 'diff', 's.db', '--node', 'n9')).toMatchObject({ code: 2, stdout: '' });
       const other = await plugin('snapshot', 'diff', 's.db', '--etcd-prefix', '/other');
       expect(other.stdout.split('\n')[0]).toBe('Lost, compared with now:   430 keys outside Kubernetes');
     });
 
     test('works with a warning when quorum is lost, and fails clearly when etcd is dead', async () => {
       await Promise.all(['n2', 'n3'].map((name) => cluster.killEtcd(name)));
-      const { code, document, stderr } = await diff('--from', 'n1');
+      const { code, document, stderr } = await diff('--node', 'n1');
       expect(code).toBe(3);
       expect(document).toMatchObject({ lost: { keys: 430 }, broughtBack: { keys: 62 }, setBack: { keys: 1 } });
       expect(document.live?.unconfirmed).toBeDefined();
       expect(stderr).toContain('n1 could not confirm that it has every acknowledged write');
       await cluster.killEtcd('n1');
-      const dead = await plugin('snapshot', 'diff', 's.db', '--from', 'n1');
+      const dead = await plugin('snapshot', 'diff', 's.db', '--node', 'n1');
       expect(dead).toMatchObject({ code: 1, stdout: '' });
       expect(dead.stderr).toMatch(/etcd does not answer[\s\S]*n1[\s\S]*ECONNREFUSED/);
     }, 30_000);

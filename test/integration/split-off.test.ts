@@ -54,7 +54,7 @@ test('shows and saves the main cluster, and saves a split-off member only when i
   const { node, revision, outside } = manifestOf('whole.db');
   expect({ isOther: node !== 'n1', revision, outside }).toEqual({ isOther: true, revision: 6, outside: undefined });
 
-  const named = await plugin('snapshot', 'save', 'own.db', '--from', 'n1');
+  const named = await plugin('snapshot', 'save', 'own.db', '--node', 'n1');
   expect(named).toMatchObject({ code: 3, stderr: expect.stringContaining('n1 may not belong to the cluster') });
   expect(manifestOf('own.db')).toMatchObject({ node: 'n1', outside: expect.stringMatching(/has its own cluster/) });
   expect((await plugin('doctor')).stdout).toMatch(/^CRITICAL +n1 is a cluster of its own/m);
@@ -81,7 +81,7 @@ testAll(
     const refused = await plugin('-v', 'snapshot', 'save', 'which.db');
     expect(refused).toMatchObject({ code: 5, stderr: expect.stringContaining('cluster-unclear') });
     expect(existsSync(join(work, 'which.db'))).toBe(false);
-    expectCode(await plugin('snapshot', 'save', 'n2.db', '--from', 'n2'), 3);
+    expectCode(await plugin('snapshot', 'save', 'n2.db', '--node', 'n2'), 3);
     expect(manifestOf('n2.db').outside).toMatch(/there are 3 clusters/);
 
     // doctor also reads the disks, which show that n1's cluster came first. Giving up the others needs consent.

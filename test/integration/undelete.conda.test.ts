@@ -146,7 +146,7 @@ test('restores a namespace and its CRD from the log, without rerunning a finishe
   await kubectl('cordon replaced');
   await kubectl('delete node/replaced');
   expect(done(await plugin('undelete namespace/shop --dry-run')).stdout).toContain('widgets.example.com/big would be');
-  const { stdout, stderr } = done(await plugin('undelete namespace/shop -y'));
+  const { stdout, stderr } = done(await plugin('undelete namespace/shop'));
   expect(stderr).toMatch(
     /^Using namespaces\/shop .* from: .*log on n\d[^]*\nPut back \d+ objects.* Kubernetes recreates \d+ others .*\n$/m,
   );
@@ -160,13 +160,16 @@ test('restores a namespace and its CRD from the log, without rerunning a finishe
 
 testAll("a copy in another namespace reuses neither the original's volume nor its address", async () => {
   done(await plugin('snapshot save copy.db'));
-  const { stdout } = expectCode(await plugin('snapshot put-back namespace/shop --from copy.db --to-namespace twin'), 1);
+  const { stdout } = expectCode(
+    await plugin('snapshot put-back namespace/shop --snapshot copy.db --to-namespace twin'),
+    1,
+  );
   expect(stdout.match(/failed|incomplete.*/g)).toEqual([expect.stringContaining('the copy gets an empty volume')]);
   expect(stdout).toContain('secrets/sh.helm.release.v1.shop.v1 left out');
   expect(await kubectl('get pv disk -o jsonpath={.spec.claimRef.namespace}/{.status.phase}')).toBe('shop/Bound');
   expect(await kubectl('get rolebinding reader -n twin -o jsonpath={.subjects[0].namespace}')).toBe('twin');
   expect(await kubectl('get pods -n twin -l job-name=migrate -o name')).toBe('');
-  expectCode(await plugin('snapshot put-back pv/disk --from copy.db --to-namespace twin'), 2);
+  expectCode(await plugin('snapshot put-back pv/disk --snapshot copy.db --to-namespace twin'), 2);
 });
 
 testAll('restores a custom resource together with the Secret that was garbage-collected with it', async () => {

@@ -100,8 +100,8 @@ export async function operations(): Promise<void> {
   await cluster.untilServing(...nodes);
 
   for (const node of ['n2', 'n3']) await cluster.powerOff(node);
-  await plugin(['snapshot', 'save', '--from', 'n1', 'files/unconfirmed.db'], 3);
-  await plugin(['recover', '--from', 'n1', '--dead', 'n2', '--dead', 'n3', ...consent]);
+  await plugin(['snapshot', 'save', '--node', 'n1', 'files/unconfirmed.db'], 3);
+  await plugin(['recover', '--node', 'n1', '--dead', 'n2', '--dead', 'n3', ...consent]);
   for (const node of ['n2', 'n3']) {
     cluster.startDescribed(node);
     cluster.startAgent(node);

@@ -33,7 +33,6 @@ export const addFlags = {
   '--compress <method>': 'Compression: zstd, gzip or none; default: zstd',
   '--overwrite': {
     text: 'Replace an existing store; omitted settings are kept, except access settings if the URL changes',
-    aliases: ['--replace'],
     field: 'replace',
   },
   ...outputFlag('json or yaml'),

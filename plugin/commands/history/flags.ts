@@ -39,7 +39,6 @@ export const undeleteFlags = {
   '--different-cluster <name>': 'Allow objects from this other cluster',
   ...toNamespaceFlag,
   ...dryRunFlag,
-  '-y, --yes': 'Has no effect, because this command asks for no confirmation',
   ...searchFlags,
 } as const;
 export type UndeleteFlags = CommandFlags<typeof undeleteFlags>;

@@ -15,7 +15,6 @@ import {
 export const rebuildFlags = {
   '--snapshot <store-or-file>': {
     text: 'URL or file of the snapshot; a store, to use its newest one; or STORE/latest@TIME',
-    aliases: ['--from'],
     field: 'from',
   },
   ...sshFlag('Machines of the new control plane, and any workers: root@cp1,root@worker1'),

@@ -326,11 +326,11 @@ test('refuses while quorum exists, refuses a member that has less data, and reco
   const later = await write('n2', '/later/', 50);
   expect(later).toHaveLength(50);
   for (const name of ['n2', 'n3']) await cluster.killEtcd(name);
-  expect(expectCode(await recover('--from', 'n1', '--dry-run'), 5).stderr).toMatch(
+  expect(expectCode(await recover('--node', 'n1', '--dry-run'), 5).stderr).toMatch(
     /this node lacks data that n[23] has: \d+ committed entries would be lost/,
   );
   expect(expectCode(await plugin('recover', '--dry-run'), 0).stdout).toMatch(/^ +n[23] \*/m);
-  expectCode(await recover('--from', 'n9'), 2);
+  expectCode(await recover('--node', 'n9'), 2);
   expectCode(await recover('--method', 'guess'), 2);
 
   await cluster.killAgent('n3');

@@ -14,7 +14,7 @@ test.each([
   ['kubectl etcd operation show r-1', 'kubectl etcd operation show r-1'],
   ['on cp1: crictl ps -a', 'on cp1: crictl ps -a'],
   ['kubectl etcd member rejoin cp3', etcdctl],
-  ['make sure cp2 is off, then: kubectl etcd recover --from cp1', etcdctl],
+  ['make sure cp2 is off, then: kubectl etcd recover --node cp1', etcdctl],
   ['kubectl etcd certs renew cp3', etcdctl],
 ])('adapts the advice "%s" where needed when --etcd selects another etcd', (command, expected) => {
   expect(asText(String(withEtcdFlag(command, 'events.yaml')))).toBe(expected);

@@ -88,7 +88,7 @@ test.each<[line: string, flags: Record<string, unknown>]>([
   ['defrag --cluster prod --certificate-authority a', { cluster: 'prod' }],
   ['restore x --dead a,\tb', { dead: ['a', 'b'] }],
   ['schedule set x --no-notify --notify https://a', { notify: ['https://a'] }],
-  ['recover --from a --node a', { from: 'a' }],
+  ['get x --rev 4 --revision 4', { revision: '4' }],
   ['defrag --cluster=t', { cluster: 't' }],
   ['get x --password --prefix=true', { password: '--prefix=true' }],
   [
@@ -105,8 +105,8 @@ test.each([
   ['del x --yes=no', '--yes takes true or false'],
   ['del x --yes=', '--yes takes true or false'],
   ['del x -y --yes=false', '--yes and --yes=false contradict'],
-  ['snapshot save --overwrite=0 --force', '--overwrite and --overwrite=false contradict'],
-  ['recover --from a --node b', '--node takes one value'],
+  ['snapshot save --overwrite=0 --overwrite', '--overwrite and --overwrite=false contradict'],
+  ['get x --rev 4 --revision 5', '--revision takes one value'],
   ['schedule set x --suspend --no-suspend', '--suspend and --no-suspend contradict'],
   ['schedule set x --no-increments --increments 5m', '--increments and --no-increments contradict'],
   ['schedule set x --notify https://a --no-notify', '--notify and --no-notify contradict'],
@@ -142,14 +142,7 @@ test.each([
   ['schedule list', 'schedule ls'],
   ['ls', 'list'],
   ['del x', 'rm x'],
-  ['snapshot save --node a --overwrite', 'snapshot save --from a --force'],
-  ['access save --overwrite', 'access save --force'],
-  ['store add a b --overwrite --no-encryption', 'store add a b --replace --no-encrypt'],
-  ['schedule set x --no-encryption', 'schedule set x --no-encrypt'],
-  ['install --no-encryption --yes', 'install --no-encrypt -y'],
-  ['get x --node a', 'get x --from a'],
-  ['snapshot put-back x --snapshot a', 'snapshot put-back x --from a'],
-  ['rebuild --snapshot a', 'rebuild --from a'],
+  ['install --yes', 'install -y'],
   ['defrag --yes', '-y defrag'],
   ['get x -o json -n shop', '-n=shop get x -o=json'],
   ['get x --revision 4', 'get x --rev=4'],
@@ -174,12 +167,6 @@ test.each([
 test("does not repeat an unknown flag's value", async () => {
   const failure = { what: "unknown option '--username'", next: 'use --user' };
   await expect(parse('status --username=root:secret')).rejects.toMatchObject(failure);
-});
-
-test('the help omits the old spellings', () => {
-  const help = (command: Command): string => [command.helpInformation(), ...command.commands.map(help)].join('');
-  const text = help(newProgram()).replace(/--force +Roll back/, '');
-  expect(text.match(/--(?:from|force|replace|no-encrypt)\b.*|snapshot ls .*\.db/g)).toBeNull();
 });
 
 test.each([

@@ -86,7 +86,7 @@ test('restores a deleted namespace, including fields that only the API server ca
   await using server = await apiServer();
   // Neither the snapshot nor this API server has a kube-system namespace.
   const target = ['--server', server.url, '--different-cluster', 'unknown'];
-  const command = ['snapshot', 'put-back', 'namespace/shop', '--from', file.path, ...target];
+  const command = ['snapshot', 'put-back', 'namespace/shop', '--snapshot', file.path, ...target];
   const environment = { ...process.env, KUBECONFIG: '/nonexistent' };
 
   expect(await runPlugin([...command, '--dry-run'], { environment })).toMatchObject({

@@ -115,7 +115,7 @@ export async function sceneOn(kubernetes: LocalKubernetes, namespace: string) {
       const scope = /^(pv|namespace|volumesnapshotcontent|tenant|crd|clusterrole)\//.test(name)
         ? []
         : ['-n', namespace];
-      return kubernetes.plugin('snapshot', 'put-back', name, ...scope, '--from', `${namespace}.db`, ...flags);
+      return kubernetes.plugin('snapshot', 'put-back', name, ...scope, '--snapshot', `${namespace}.db`, ...flags);
     },
   };
 }
