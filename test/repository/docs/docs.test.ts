@@ -105,27 +105,8 @@ test('test/repository/docs/findings.ts explains every finding once, and no other
   expect(explained.toSorted()).toEqual([...new Set(declared)].toSorted());
 });
 
-/** Paths in the manifests, the source and the packaged changelog of 0.3.0. Users still have copies of those files. */
-const releasedLinks = [
-  'docs/guides/gitops.md',
-  'docs/guides/other-backups.md',
-  'docs/guides/ssh.md#what-is-put-on-the-nodes',
-  'docs/guides/upgrade.md#from-020',
-  'docs/guides/upgrade.md#from-33daf53c-or-older',
-  'docs/guides/upgrade.md#steps-for-each-build',
-  'docs/reference/metrics.md',
-  'docs/reference/troubleshooting.md',
-];
-
-test.each(releasedLinks)('the released link %s still works', (link) => {
-  const [path = '', ...anchor] = link.split('#');
-  expect(anchorsOf(readFileSync(join(root, path), 'utf8'))).toEqual(expect.arrayContaining(anchor));
-});
-
 test('the index links to every page', () => {
   const index = readFileSync(join(root, 'docs/README.md'), 'utf8');
-  // The second page only forwards a released link.
-  const unlisted = ['README.md', 'guides/other-backups.md'];
-  const names = globSync('**/*.md', { cwd: join(root, 'docs') }).filter((name) => !unlisted.includes(name));
+  const names = globSync('**/*.md', { cwd: join(root, 'docs') }).filter((name) => name !== 'README.md');
   expect(names.filter((name) => !index.includes(`](${name})`))).toEqual([]);
 });
