@@ -261,8 +261,8 @@ export class AgentIdentity {
   }
 
   /**
-   * Issues in-memory credentials with a user's name and role, for forwarding that user's request. We don't send the
-   * role in a header, because older agents would ignore the header and give the request an agent's privileges.
+   * Issues in-memory credentials with a user's name and role, for forwarding that user's request. The other agent
+   * then checks the role as it does for any caller.
    */
   credentialsFor({ name, role }: { readonly name: string; readonly role: Role }): DialCredentials {
     const authority = this.issuer();

@@ -124,8 +124,8 @@ export class ClusterNetwork {
 }
 
 /**
- * Where to look for a node's agent. Older agents announce only their default route's address, and may have gone down
- * before they could correct that. For such a node, also try the members' addresses that no agent has announced.
+ * Where to look for a node's agent. A node record stored by an earlier release may have only the default
+ * route's address. For such a node, also try the members' addresses that no agent has announced.
  * Guessing is safe, because only the right agent has the node's certificate. Pure.
  */
 export function addressesToDial(

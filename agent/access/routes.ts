@@ -296,8 +296,7 @@ function peersFor({ access, peers }: AccessDependencies, { caller }: RequestOrig
   if (caller.by === 'socket') {
     return peers.withCredentials(() => access.credentialsFor({ name: `root@${access.node}`, role: 'plugin' }));
   }
-  // If the caller is an agent, it is an older agent that acts for a user. We can't know that user's role, so assume
-  // read-only.
+  // Agents never forward under their own certificate, so such a request gets the lowest role.
   const role = caller.role === 'agent' ? 'read-only' : caller.role;
   return peers.withCredentials(() => access.credentialsFor({ name: caller.name, role }));
 }

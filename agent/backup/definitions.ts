@@ -201,8 +201,8 @@ export function nextScheduleRecord(
     return { ...requestedSpec, ...authorship };
   }
   const { version, by, at, since, cron, timeZone, paused, encryptTo } = parsed.output;
-  // Keep the recipients unless the request has an explicit empty list. Older plugins omit options that the user didn't
-  // type, which would otherwise leave the next backup unencrypted.
+  // Keep the recipients unless the request has an explicit empty list. Otherwise a request that was
+  // made before the schedule got its key would leave the next backup unencrypted.
   const spec = { ...omitUndefined({ encryptTo }), ...requestedSpec };
   const unchangedRecord = { ...spec, version, by, at, ...(since === undefined ? {} : { since }) };
   // Compare with the raw record: a newer version may have written fields that this one doesn't know.

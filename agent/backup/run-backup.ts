@@ -49,7 +49,7 @@ export async function runBackup(
   const attempt = newAttempt(backups.node, spec);
   const startedMs = performance.now();
   const tookMs = () => Math.round(performance.now() - startedMs);
-  // Don't list increments as running. They are quick, and older versions can't decode that kind of run.
+  // Don't list increments as running, because they are quick.
   using run =
     spec.open === undefined ? backups.activeRuns.begin({ kind: 'backup', ...scheduleFieldsOf(spec) }) : undefined;
   const onProgress = (event: BackupEvent) => {

@@ -38,8 +38,7 @@ export async function backupStateOf(backups: BackupService, maxRuns = maxReplyRu
       ...omitUndefined({
         held: schedule.paused === true ? 'it is paused' : blockedReason,
         told: await backups.sentNotifications.get(schedule.name),
-        toldOfAccess:
-          schedule.notify && ((await backups.sentNotifications.get(accessFileNotificationKey(schedule.name))) ?? {}),
+        toldOfAccess: await backups.sentNotifications.get(accessFileNotificationKey(schedule.name)),
         check: await backups.checks.currentCheck(schedule),
         checkFailure: backups.checks.failure(schedule.name),
       }),

@@ -144,7 +144,6 @@ async function readStaticPod(
     };
   }
   if (pod instanceof Failure || pod === undefined || container === undefined) {
-    // Plugins up to 0.2.0 recognize an empty manifest by this text.
     const empty = { why: 'it is empty, or does not describe a pod', isEmpty: true };
     const details = pod instanceof Failure ? { why: pod.why ?? pod.what } : empty;
     return { ...commonFields, inputFiles: [], fault: { kind: 'file-invalid', file, ...details } };

@@ -28,7 +28,6 @@ import { withCachedEtcd } from '../setups/local-etcd.ts';
 import { readContainerLog } from '../setups/static-pod.ts';
 import { findComponents } from './components.ts';
 import { inspectControlPlane } from './inspect-control-plane.ts';
-import { inspectKubernetes } from './kubernetes-health.ts';
 import { probeLocalApiServer, observeComponents, type ControlPlaneContext } from './observe.ts';
 import { portTrialRoutes } from './port-trial.ts';
 import { resumeControllers } from './resume-controllers.ts';
@@ -62,8 +61,6 @@ export function controlPlaneRoutes(
     route(controlPlaneApi.resumeControllers, async ({ signal }) => ({
       leaders: await resumeControllers(host, signal),
     })),
-
-    route(inspectionApi.kubernetesHealth, ({ signal }) => inspectKubernetes(cachedHost(), signal)),
 
     route(agentApi.componentLogs, async ({ query, signal }) => {
       const name = query.component ?? '';

@@ -13,6 +13,7 @@ import {
 import { Failure } from '../../core/base/errors/failure.ts';
 import { failureToRecord } from '../../core/base/protocol/failure-record.ts';
 import { collectEvidence } from '../control-plane/evidence/collect.ts';
+import { inspectKubernetes } from '../control-plane/kubernetes-health.ts';
 import type { ControlPlaneContext } from '../control-plane/observe.ts';
 import { compareConfiguration } from '../control-plane/references/compare-files.ts';
 import { route, type Routes } from '../../core/api/server/route.ts';
@@ -35,6 +36,7 @@ type Collector<Value> = (host: FactSources, request: IncomingRequest) => Promise
 const collectors: { readonly [Name in FactWithoutRoute]: Collector<Facts[Name]> } = {
   evidence: collectEvidence,
   configuration: compareConfiguration,
+  kubernetes: (host, { signal }) => inspectKubernetes(host, signal),
   formerMembers: async ({ formerMembers }) => (await formerMembers?.inspect()) ?? [],
   inodes: async ({ etcd, root }) => {
     const { files, ffree } = await statfs(await root.localPath((await etcd.find()).etcd.dataDir));

@@ -1,7 +1,4 @@
-/**
- * Rechecks the steps' requirements just before they run. Conditions may have changed since planning, and older plugins
- * don't check them at all.
- */
+/** Rechecks the steps' requirements just before they run, because conditions may have changed since planning. */
 import { operationApi } from '../../core/api/routes/operations.ts';
 import { readReply } from '../../core/api/routes/read-reply.ts';
 import { exitCode } from '../../core/base/errors/failure.ts';
@@ -44,10 +41,7 @@ export async function assertStepRequirements(
   }
 }
 
-/**
- * Rechecks the requirements of a step that writes a whole database while etcd is running, because etcd exits if its
- * disk fills up.
- */
+/** Rechecks the steps' requirements just before they run, because conditions may have changed since planning. */
 export async function checkDatabaseCopyRequirements(
   operations: NodeOperationContext,
   { plan, journal }: StoredOperation,

@@ -65,13 +65,10 @@ export function operationRoutes(
       snapshotReply(await offlineSnapshotter.open(signal), query.compression, node),
     ),
 
-    route(operationApi.list, async ({ query: { after, includeRepairs } }) => {
+    route(operationApi.list, async ({ query: { after } }) => {
       const page: OperationsReply =
         after === undefined ? { node, operations: await store.all() } : { node, ...(await store.page(after)) };
-      const visibleOperations = page.operations.filter(
-        (operation) => includeRepairs || !operation.closed || operation.plan.kind !== 'config-repair',
-      );
-      return { ...page, operations: visibleOperations.map(coordinator.describe) };
+      return { ...page, operations: page.operations.map(coordinator.describe) };
     }),
 
     route(operationApi.open, async (request) => {

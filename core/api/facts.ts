@@ -12,6 +12,7 @@ import { storeApi } from './routes/stores.ts';
 import { configurationReport } from '../base/protocol/configuration.ts';
 import { componentEvidence } from '../base/protocol/evidence.ts';
 import { watchedMember } from '../base/protocol/former-members.ts';
+import { kubernetesHealth } from '../base/protocol/kubernetes-health.ts';
 
 interface Fact {
   readonly schema: v.GenericSchema;
@@ -27,7 +28,7 @@ interface Fact {
   readonly supportsAnyEtcd?: true;
   /** Set if the fact is expensive to collect. `doctor` then requests it only after finding a problem. */
   readonly isExpensive?: true;
-  /** The endpoint whose handler collects the fact. New facts don't need one. */
+  /** The endpoint whose handler collects the fact, if some callers need only this fact. */
   readonly endpoint?: EndpointAddress;
 }
 
@@ -80,11 +81,7 @@ const factDefinitions = {
    * Whether this node's API server accepts requests. The timeout is long because the API server waits up to 30 s for a
    * webhook.
    */
-  kubernetes: {
-    ...factFromEndpoint(inspectionApi.kubernetesHealth),
-    checks: 'whether Kubernetes works',
-    timeoutMs: 45_000,
-  },
+  kubernetes: { schema: kubernetesHealth, role: 'read-only', checks: 'whether Kubernetes works', timeoutMs: 45_000 },
   unreadableObjects: {
     ...factFromEndpoint(inspectionApi.unreadableObjects),
     checks: 'whether all objects are readable',

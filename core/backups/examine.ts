@@ -27,7 +27,7 @@ import { snapshotEtcdVersion } from './newer-etcd.ts';
 export interface SnapshotFacts extends Digest {
   /** The name shown to the user. For a fetched snapshot, its name in the store. */
   readonly file: string;
-  /** Absent if the plugin hashed the file while unpacking it, or an older agent fetched it. */
+  /** Absent if the plugin hashed the file while unpacking it. */
   readonly gmac?: FileGmac;
   /** True if the file lacks etcd's checksum, as when it was copied from a data directory. */
   readonly withoutChecksum: boolean;
@@ -59,9 +59,9 @@ export interface SnapshotFacts extends Digest {
   /** The URL of the API servers in the snapshot's cluster-info. */
   readonly server?: string | undefined;
   readonly contents?: DatabaseContents;
-  /** Such as `1.34.3`; undefined if the objects don't show it, or an older agent examined the snapshot. */
+  /** Such as `1.34.3`; undefined if the objects don't show it. */
   readonly kubernetesVersion?: string | undefined;
-  /** Set if Cluster API manages the snapshot's Nodes, unless an older agent examined the snapshot. */
+  /** Set if Cluster API manages the snapshot's Nodes. */
   readonly clusterApi?: ClusterApiOwner | undefined;
   readonly hasKubeadmConfig?: boolean | undefined;
   /**

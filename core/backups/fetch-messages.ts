@@ -110,8 +110,8 @@ export const fetchEvent = v.variant('event', [
     event: v.literal('ready'),
     id: v.string(),
     facts: snapshotFactsSchema,
-    /** Whether a compact copy is worthwhile. Older agents can't make one. */
-    isWorthCompacting: v.optional(v.boolean(), false),
+    /** Whether a compact copy is worthwhile. */
+    isWorthCompacting: v.boolean(),
   }),
   /** `file` is set if one stored file is at fault. */
   v.object({ event: v.literal('failed'), failure: failureRecord, file: v.optional(v.string()) }),

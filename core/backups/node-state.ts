@@ -27,7 +27,7 @@ export const runRecord = v.object({
   sizeBytes: v.optional(nonNegativeInt),
   storedBytes: v.optional(nonNegativeInt),
   revision: v.optional(nonNegativeInt),
-  /** How many of the backup's keys have no lease. Absent for increments, and from older agents. */
+  /** How many of the backup's keys have no lease. Absent for increments, and in records stored by earlier releases. */
   unleasedKeys: v.optional(nonNegativeInt),
   /** The backup's number in the cluster's history. */
   number: v.optional(nonNegativeInt),
@@ -236,11 +236,11 @@ export const backupState = v.object({
    * however old.
    */
   runs: v.array(runRecord),
-  /** Like `runs`, for increments. Separate because older versions don't know increments. */
+  /** Like `runs`, for increments. Separate so that they don't crowd out the other runs. */
   increments: v.optional(v.array(runRecord)),
   /** The newest moment that can be restored, as far as this node knows. */
   newestVerified: v.optional(restorePoint),
-  /** Absent if the agent isn't enrolled, or is of an earlier version. */
+  /** Absent if the agent isn't enrolled. */
   history: v.optional(backupHistory),
   /** The kube-system UID found in this node's etcd, if it differs from the UID that the agents were installed for. */
   otherClusterUid: v.optional(v.string()),

@@ -23,7 +23,7 @@ type NodeBackups = Pick<BackupState, 'schedules' | 'increments'> & { readonly ru
 /**
  * Works out what a schedule's backups can restore. A check of the store takes precedence over an agent's record of what
  * it saved. The record of a full backup counts until the store is checked again. The record of an increment counts only
- * if the store was never checked, as with older agents.
+ * if the store was never checked.
  */
 export function restorePointStatusOf(
   { name, store }: ScheduleRecord,

@@ -67,7 +67,7 @@ const scheduleFields = {
    * trace of deletions.
    */
   incrementMinutes: v.optional(v.pipe(v.number(), v.safeInteger(), v.minValue(1), v.maxValue(5))),
-  /** An increment interval below one minute. If set, `incrementMinutes` is 1, as a fallback for older agents. */
+  /** An increment interval below one minute. If set, the stored `incrementMinutes` is 1. */
   incrementSeconds: v.optional(v.picklist(incrementalIntervalsSeconds)),
   /** Also save the recovery bundle, which a restore onto new machines needs. Always encrypted. */
   withPki: v.optional(v.boolean()),

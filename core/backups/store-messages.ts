@@ -52,7 +52,7 @@ export const storeTestReply = v.object({
   refusesToReplace: v.boolean(),
   /** The test file, if it could not be deleted. */
   leftBehind: v.optional(v.object({ name: v.string(), otherName: v.optional(v.string()), why: v.string() })),
-  /** See `StoreTestResult`. Agents up to 0.2.0 report none of these, and try only a small file. */
+  /** See `StoreTestResult`. */
   whyNoCleanUp: v.optional(v.string()),
   isTooSlowToTest: v.optional(v.boolean()),
   isVersioned: v.optional(v.boolean()),
@@ -79,15 +79,12 @@ export const catalogLine = v.variant('line', [
     sizeBytes: v.optional(nonNegativeInt),
     modifiedAt: v.optional(isoTimeString),
     why: v.string(),
-    /**
-     * True if the file has no manifest. Older agents report this only in `why`, and older plugins look for the words
-     * "no manifest" in `why`.
-     */
+    /** True if the file has no manifest. */
     lacksManifest: v.optional(v.boolean()),
     /** True if the manifest is in an archive tier, and so could not be read. */
     isArchived: v.optional(v.boolean()),
     archiveTier: v.optional(v.string()),
-    /** Set if the file is really an increment. Older versions ignore this field and list the file as foreign. */
+    /** Set if the file is really an increment. */
     increment: v.optional(snapshotManifest),
   }),
   v.object({ line: v.literal('failed'), failure: failureRecord }),

@@ -97,8 +97,7 @@ export function findDirectAccessProblems(
   { nowMs, silentNodes = [] }: { readonly nowMs: number; readonly silentNodes?: readonly string[] },
 ): Problem[] {
   const { file, authorityExpiresAt } = summary;
-  // Merge the registries of all agents. Older agents forget expired access files, and an agent that was down may have
-  // missed a renewal.
+  // Merge the registries of all agents. An agent that was down may have missed a renewal.
   const registry = [state, ...(peers?.values() ?? [])]
     .flatMap((peer) => (peer === undefined || peer instanceof Failure ? [] : peer.register))
     .reduce(mergeRegistries, emptyRegistry);
@@ -238,15 +237,7 @@ function accessStateProblems({ node, certificate, problem }: AccessState, nowMs:
 function unreachableAgentProblem(node: string, from: AccessState, { what, why }: Failure): Problem {
   const { addresses = [], port } = from.register.nodes.find(({ name }) => name === node) ?? {};
   const checks = advise`on the node, check that the agent runs: $ systemctl status kubectl-etcd-agent; check that ${from.node} can connect to port ${String(port)} of ${addresses[0] ?? node}`;
-  return {
-    node,
-    what: `the agent on ${from.node} cannot reach this node's agent: ${why ?? what}`,
-    // Agents that don't report whom they have reached also know only the default route's address.
-    next:
-      from.reached === undefined
-        ? advise`update the agents, so that they use the same network as etcd: $ kubectl etcd install; if that doesn't help, ${checks}`
-        : checks,
-  };
+  return { node, what: `the agent on ${from.node} cannot reach this node's agent: ${why ?? what}`, next: checks };
 }
 
 function expiresSoon(time: string, nowMs: number): boolean {

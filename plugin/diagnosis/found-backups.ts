@@ -15,7 +15,7 @@ export interface NodeBackup extends SurveyedBackup {
 export function backupsOnNodes({ foundBackups }: Cluster): NodeBackup[] {
   return (foundBackups?.nodes ?? [])
     .flatMap(({ node, backups }) =>
-      backups.map((backup) => ({ ...withIdentity(backup), node, url: formatNodeFileUrl(node, backupName(backup)) })),
+      backups.map((backup) => ({ ...backup, node, url: formatNodeFileUrl(node, backupName(backup)) })),
     )
     .sort((a, b) => likelyTimeMs(b) - likelyTimeMs(a));
 }
@@ -25,11 +25,4 @@ export function isPrivateFolder(copy: NodeDataCopy, cluster: Cluster): boolean {
   return backupsOnNodes(cluster).some(
     ({ node, path, isOpenToOthers }) => node === copy.node && path === copy.folder && !isOpenToOthers,
   );
-}
-
-/** Derives a backup's `identity` from its verdict, because older agents send only the verdict. */
-function withIdentity(backup: SurveyedBackup): SurveyedBackup {
-  if (backup.identity !== undefined || backup.verdict.state !== 'intact') return backup;
-  const { revision, clusterUid } = backup.verdict;
-  return { ...backup, identity: { contents: clusterUid === undefined ? 'objects' : 'cluster', revision, clusterUid } };
 }

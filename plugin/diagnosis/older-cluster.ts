@@ -133,7 +133,7 @@ function isAfterClusterCreation(time: string | undefined, newCopy: NodeDataCopy)
  * from an experiment. It must have been this cluster's, or in use until then, or have seen more writes.
  */
 function wasReplacedBy(newCopy: NodeDataCopy, copy: NodeDataCopy, { identity }: Cluster): boolean {
-  // Older agents don't report when the folder's cluster was created, so use its last write to tell whether it may be
+  // If we don't know when the folder's cluster was created, use its last write to tell whether it may be
   // younger than the new cluster.
   const mayBeLater =
     copy.createdAt === undefined && logStartsFromEmptyCluster(copy) && isAfterClusterCreation(copy.writtenAt, newCopy);

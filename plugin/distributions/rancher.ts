@@ -96,7 +96,7 @@ function resetCommand(server: ControlPlaneServer, rancher: RancherDistribution):
   const { details } = server;
   // The reset refuses to run if a server to join is configured, so clear that setting with `--server=`. A flag
   // overrides the configuration files, whatever their format (k3s, pkg/configfilearg). We also clear it whenever
-  // --config is used, because older agents don't look for the setting in that file.
+  // --config is used, in case the agent couldn't read that file.
   const mayJoin = details === undefined || details.joins !== undefined || customConfigPath(server) !== undefined;
   const clearServerFlag = mayJoin ? ['--server='] : [];
   const args = [

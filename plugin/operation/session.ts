@@ -97,7 +97,7 @@ export async function fetchAllOperations(
     const operations: StoredOperation[] = [];
     // Fetch in pages, because reading thousands of operations takes an agent seconds.
     for (let cursor: string | undefined = ''; cursor !== undefined;) {
-      const request = operationApi.list.request({ query: { after: cursor, includeRepairs: true } });
+      const request = operationApi.list.request({ query: { after: cursor } });
       const page: v.InferOutput<typeof operationsReply> = await askAgent(connection, node, request, signal);
       for (const operation of page.operations) operations.push(operation);
       cursor = page.next;

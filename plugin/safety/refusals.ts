@@ -3,7 +3,7 @@ import { inLines, distinctMessages } from '../../core/base/errors/advice.ts';
 import { advise, exitCode, refusalFailure, type Failure, nothingTouched } from '../../core/base/errors/failure.ts';
 import { type NodeState, type PartialNodeState } from '../../core/cluster/operation/messages.ts';
 import { failureFromRecord } from '../../core/base/protocol/failure-record.ts';
-import { isAuthErrorText, authRequiredDetails } from '../../core/base/protocol/auth-required.ts';
+import { authRequiredDetails } from '../../core/base/protocol/auth-required.ts';
 
 /** Reports all reasons together, so that the user can fix them in one go. */
 export function combineRefusals(what: string, refusals: readonly Failure[]): Failure {
@@ -77,14 +77,11 @@ export function cannotFenceRefusals({ node, enrolled }: NodeState): Failure[] {
 
 /**
  * Refuses if etcd withholds its status because authentication is enabled: the cluster could still have a quorum, and no
- * step could query etcd. Older agents report this under another reason code, so etcd's message is checked too.
+ * step could query etcd.
  */
 export function etcdAuthRefusal(nodes: readonly Pick<NodeState, 'node' | 'silent'>[]): Failure | undefined {
   for (const { node, silent } of nodes) {
-    const why = silent?.why ?? '';
-    if (silent?.reason === 'etcd-wants-user' || isAuthErrorText(why)) {
-      return refusalFailure(authRequiredDetails(why, node));
-    }
+    if (silent?.reason === 'etcd-wants-user') return refusalFailure(authRequiredDetails(silent.why ?? '', node));
   }
   return undefined;
 }

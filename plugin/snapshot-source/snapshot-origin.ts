@@ -334,7 +334,7 @@ export async function fetchNamingHistory(
   const [firstReply] = replies.values();
   // Fail if no agent answers. An empty history would make an enrolled cluster look as if it had never been named.
   if (states.length === 0 && firstReply instanceof Failure) throw firstReply;
-  // Older agents recorded no former names, but the agents' CA contains the cluster's original name.
+  // A register stored by an earlier release has no former names, but the agents' CA has the original name.
   const [origin] = states.flatMap(({ authority }) => (authority ? readAuthorityOrigin(authority.certificate) : []));
   const recordedNames = states.flatMap(({ register: { cluster } }) =>
     cluster === undefined ? [] : [cluster.name, ...(cluster.formerNames ?? [])],

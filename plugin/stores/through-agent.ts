@@ -58,7 +58,7 @@ export class AgentProxiedStore implements StoreConnection {
       else if (line.increment !== undefined) {
         const { name, sizeBytes = 0, increment: manifest, modifiedAt = manifest.time, archiveTier } = line;
         yield { kind: 'snapshot', name, sizeBytes, modifiedAt, manifest, archiveTier };
-      } else yield { ...line, kind: line.line, lacksManifest: line.lacksManifest ?? line.why.includes('no manifest') };
+      } else yield { ...line, kind: line.line };
     }
     throw truncatedResponseFailure('the list of the store', this.viaNode);
   }

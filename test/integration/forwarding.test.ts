@@ -130,7 +130,7 @@ function revealedIn(text: string): string[] {
   );
 }
 
-test('an older agent, which forwards under its own certificate, gets no secrets', async () => {
+test('an agent that forwards under its own certificate gets no secrets', async () => {
   const socket = await connectByAccessFile(cluster.socketAccessFile, AbortSignal.timeout(30_000));
   const asked = accessApi.getAuthority.request();
   const authority = await askAnyAgent(socket, asked, AbortSignal.timeout(30_000));

@@ -279,9 +279,9 @@ describeEach(etcdVersions, ['3.5'])('etcd %s', (version) => {
       expect(await compare(3)).toMatchObject({ live: null, unreadable: { reason: 'keys-compacted', node: 'n1' } });
     });
 
-    test("reports that an older agent can't list keys, instead of failing", async () => {
-      const older = (routes: Routes): Routes => routes.filter(({ endpoint }) => endpoint !== agentApi.keys);
-      const document = await withRoutes(older, (session) =>
+    test("reports that the agent can't list keys, instead of failing", async () => {
+      const withoutKeys = (routes: Routes): Routes => routes.filter(({ endpoint }) => endpoint !== agentApi.keys);
+      const document = await withRoutes(withoutKeys, (session) =>
         compareSnapshotWithLiveEtcd({ session, snapshotFile: file('first.db'), signal }),
       );
       expect(document).toMatchObject({ live: null, unreadable: { reason: 'unknown-request' } });

@@ -76,12 +76,8 @@ export class Notifier {
           (isBeforeBoot(lastSent) ? backupNoticeFor(schedule, verdict, undefined) : undefined),
       });
     }
-    // Exclude older agents when choosing the sender, because they can't send access-file notifications.
-    const accessAwareStates = states.filter(({ schedules }) =>
-      schedules.some((schedule) => schedule.toldOfAccess !== undefined),
-    );
     for (const schedule of notifyingSchedules) {
-      await this.#notify(schedule, accessAwareStates, {
+      await this.#notify(schedule, states, {
         key: accessFileNotificationKey(schedule.name),
         field: 'toldOfAccess',
         nextNotice: (lastSent) => accessNoticeFor(installation.register(), lastSent, Date.now()),

@@ -61,10 +61,9 @@ export async function checkNodeRequirements(
   const findings: Finding[] = [];
   for (const requirement of needs) {
     try {
-      if (requirement === undefined) findings.push('its agent is too old for one of the checks');
-      else findings.push(...(await checkRequirement(requirement, context, startConfigOf)));
+      findings.push(...(await checkRequirement(requirement, context, startConfigOf)));
     } catch (error) {
-      findings.push(`could not check ${requirement?.need.replaceAll('-', ' ') ?? ''}: ${messageOf(error)}`);
+      findings.push(`could not check ${requirement.need.replaceAll('-', ' ')}: ${messageOf(error)}`);
     }
   }
   const spaceRequirements = findings.flatMap((finding) =>

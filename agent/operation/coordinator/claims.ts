@@ -15,8 +15,7 @@ import type { OperationStore } from '../store.ts';
 export const coordinatorClaimFileName = 'claim.json';
 
 /**
- * Stores the latest claim to coordinate an operation. The claim has its own file, because older agents couldn't read a
- * journal that contained it.
+ * Stores the latest claim to coordinate an operation. The claim has its own file beside the journal.
  */
 export class CurrentCoordinatorStore {
   readonly #store: OperationStore;

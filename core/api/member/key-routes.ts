@@ -11,7 +11,7 @@ import { parseEncryptionConfiguration } from '../../data/keyspace/encryption-con
 import type { KeyInspection, KeyInspectionRequest } from '../../data/keyspace/key-facts.ts';
 import { readUsage } from '../../data/keyspace/usage.ts';
 import { lastFieldManagerOf } from '../../data/kubernetes/object.ts';
-import { maxRangesPerDelete, type KeyChangeRequest, type KeyWriteEvent } from '../../base/protocol/key-changes.ts';
+import type { KeyChangeRequest, KeyWriteEvent } from '../../base/protocol/key-changes.ts';
 import type { UsageLine } from '../../base/protocol/live-usage.ts';
 import { PinnedDatabaseReader } from '../../cluster/etcd/pinned-database.ts';
 import { openLiveKeyStream } from '../../cluster/etcd/live-keys.ts';
@@ -78,7 +78,6 @@ export function memberKeyRoutes(
 
     route(keyApi.deleteRanges, async ({ query, json }) => ({
       deleted: await deleteRanges(await own(query), node, await json()),
-      mostRanges: maxRangesPerDelete,
     })),
   ];
 }

@@ -57,10 +57,7 @@ export const agentApi = {
     body: v.optional(emptyMessage),
     reply: agentRemovalReply,
   }),
-  /**
-   * Returns the member list. With `allowRemote`, a node that has no etcd reports on the external etcd instead. This is
-   * opt-in, because older plugins would assume that the reported member runs on that node.
-   */
+  /** Returns the member list. With `allowRemote`, a node that has no etcd reports on the external etcd instead. */
   members: defineEndpoint({
     method: 'GET',
     path: '/v1/members',
@@ -105,10 +102,7 @@ export const agentApi = {
   range: defineEndpoint({ method: 'GET', path: '/v1/range', role: 'backup', query: keysQuery, reply: 'stream' }),
   /** etcd's log, in blocks. */
   logs: defineEndpoint({ method: 'GET', path: '/v1/logs', role: 'read-only', query: logsQuery, reply: 'stream' }),
-  /**
-   * Streams a control-plane component's log. Separate from `logs`, because an older agent would ignore the component's
-   * name there and send etcd's log.
-   */
+  /** Streams a control-plane component's log. Unlike etcd's log, it needs an admin. */
   componentLogs: defineEndpoint({
     method: 'GET',
     path: '/v1/control-plane/logs',

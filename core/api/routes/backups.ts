@@ -28,7 +28,7 @@ import { countParam } from './query.ts';
 const stateQuery = {
   /** How many recent runs to return. Frequent callers ask for none, to keep the reply small. */
   runCount: countParam('runs', { maxDigits: 4 }),
-  /** How long the agent may spend checking the stores before it replies. Older agents ignore it. */
+  /** How long the agent may spend checking the stores before it replies. */
   checkTimeoutMs: countParam('check', { maxDigits: 4 }),
 };
 

@@ -1,7 +1,6 @@
 /** Read-only endpoints that report on a node. core/api lists the reports that `doctor` collects. */
 import * as v from 'valibot';
 import { keySpaceHash, nodeDetails, unreadableObjects } from '../../base/protocol/inspection.ts';
-import { kubernetesHealth } from '../../base/protocol/kubernetes-health.ts';
 import { failureRecord } from '../../base/protocol/messages.ts';
 import { nodeData } from '../../base/protocol/node-data.ts';
 import { backupApi } from './backups.ts';
@@ -48,12 +47,6 @@ export const inspectionApi = {
     role: 'read-only',
     query: { revision: requiredParam(parsedParam<number>('revision', Number)) },
     reply: keySpaceHash,
-  }),
-  kubernetesHealth: defineEndpoint({
-    method: 'GET',
-    path: '/v1/kubernetes-health',
-    role: 'read-only',
-    reply: kubernetesHealth,
   }),
   /** `after` continues a scan from the `lastKey` of the previous reply. */
   unreadableObjects: defineEndpoint({

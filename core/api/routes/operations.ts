@@ -24,16 +24,7 @@ import {
 import { preflightReply, preflightRequest } from '../../cluster/operation/needs.ts';
 import { plan } from '../../cluster/operation/plan.ts';
 import { defineEndpoint, emptyMessage } from './endpoint.ts';
-import {
-  countParam,
-  encodePairs,
-  flagParam,
-  listParam,
-  parsedParam,
-  type QueryParam,
-  requiredParam,
-  textParam,
-} from './query.ts';
+import { countParam, encodePairs, listParam, parsedParam, type QueryParam, requiredParam, textParam } from './query.ts';
 
 /** The sender's claim to coordinate. */
 export const claimParam: QueryParam<CoordinatorClaim> = {
@@ -42,16 +33,6 @@ export const claimParam: QueryParam<CoordinatorClaim> = {
     search.has('term')
       ? v.parse(coordinatorClaim, { term: Number(search.get('term')), by: search.get('by') })
       : undefined,
-};
-
-const listQuery = {
-  /** The previous page's `next`, or empty for the first page. An agent without pagination returns all operations. */
-  after: textParam('after'),
-  /**
-   * If true, also lists finished runs of `config repair`. This is opt-in, because older plugins reject the whole list
-   * if it contains such a run.
-   */
-  includeRepairs: flagParam('repairs', 'true'),
 };
 
 export const operationApi = {
@@ -68,7 +49,8 @@ export const operationApi = {
     method: 'GET',
     path: '/v1/operations',
     role: 'admin',
-    query: listQuery,
+    /** `after` is the previous page's `next`, or empty for the first page. Without it, the reply has all operations. */
+    query: { after: textParam('after') },
     reply: operationsReply,
   }),
   /** Opens an operation, which blocks others until it is closed. */

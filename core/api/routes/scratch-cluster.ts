@@ -10,7 +10,7 @@ import { encodePairs, flagParam, requiredParam, textParam } from './query.ts';
 /** Base64 of the manifest's JSON. */
 export const drillManifestHeader = 'x-drill-manifest';
 
-/** If set, the drill also lists every resource through an API server. Older agents ignore this flag. */
+/** If set, the drill also lists every resource through an API server. */
 const withApiServer = flagParam('apiServer');
 
 export const drillApi = {

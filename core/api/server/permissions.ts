@@ -33,7 +33,7 @@ function assertRole(caller: Caller, minRole: RequiredRole): void {
 
 /**
  * Whether the caller may read webhook URLs, store definitions and decrypted values. Only administrators may. Agents are
- * excluded because they never need this data, and older agents forward any user's request under their own certificate.
+ * excluded because they never need this data.
  */
 export function mayReadSecrets(caller: Caller): boolean {
   return caller.by === 'socket' || caller.role === 'plugin';

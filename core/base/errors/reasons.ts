@@ -1,6 +1,6 @@
 /**
  * Every reason for a Failure, grouped as in docs/reference/troubleshooting.md. Never rename a reason, because scripts
- * match on them. A reason stays in the list even if only older released agents still send it.
+ * match on them.
  */
 // oxfmt-ignore
 export const reasons = [

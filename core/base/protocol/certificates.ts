@@ -67,9 +67,9 @@ const kubeletLease = v.object({
   node: nodeName,
   /** How long ago the kubelet last renewed its lease. */
   silentSeconds: nonNegativeInt,
-  /** The Node's internal address, if its kubelet is silent. Older agents omit it. */
+  /** The Node's internal address, if its kubelet is silent. */
   address: v.optional(v.pipe(v.string(), v.ip())),
-  /** Whether the Node belongs to the control plane, if its kubelet is silent. Older agents omit it. */
+  /** Whether the Node belongs to the control plane, if its kubelet is silent. */
   isControlPlane: v.optional(v.boolean()),
 });
 export type KubeletLease = v.InferOutput<typeof kubeletLease>;

@@ -1,7 +1,4 @@
-/**
- * Reasons why a component that is running now won't stay up. They are sent as separate fields instead of
- * `ComponentFault` kinds, because older plugins reject unknown kinds.
- */
+/** Reasons why a component that is running now won't stay up. */
 import * as v from 'valibot';
 
 export const probeKinds = ['startup', 'liveness', 'readiness'] as const;

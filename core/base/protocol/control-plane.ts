@@ -71,7 +71,7 @@ const faultSchema = v.variant('kind', [
     port: nonNegativeInt,
     pid: nonNegativeInt,
     program: v.string(),
-    /** The systemd service that runs the program. Absent if there is none, and from older agents. */
+    /** The systemd service that runs the program. Absent if there is none. */
     unit: v.optional(v.string()),
   }),
   v.object({ kind: v.literal('etcd-elsewhere'), servers: quotedText, listensAt: v.string() }),
@@ -93,9 +93,8 @@ const faultSchema = v.variant('kind', [
 ]);
 export type ComponentFault = v.InferOutput<typeof faultSchema>;
 
-/** Extracts the parser's line number from `why`, and `isEmpty`, which older agents send only as text. */
-function parseInvalidFileReason(why: string): { isEmpty?: boolean; line?: number } {
-  if (why === 'it is empty, or does not describe a pod') return { isEmpty: true };
+/** Extracts the parser's line number from `why`. */
+function parseInvalidFileReason(why: string): { line?: number } {
   const [, line] = /^line (\d+)/.exec(why) ?? [];
   return line === undefined ? {} : { line: Number(line) };
 }

@@ -14,7 +14,7 @@ export const formerMember = v.object({
 });
 export type FormerMember = v.InferOutput<typeof formerMember>;
 
-/** What identified the cluster when a member was left out. Older agents record neither field. */
+/** What identified the cluster when a member was left out. Records stored by earlier releases have neither field. */
 export const clusterMarks = v.object({
   /** The UID of the kube-system namespace. */
   clusterUid: v.optional(shortText),

@@ -59,7 +59,7 @@ const verdictSchema = v.variant('state', [
   v.object({
     state: v.literal('unverified'),
     why: shortText,
-    /** Set if the check was skipped only because another backup was chosen. Absent from older agents. */
+    /** Set if the check was skipped only because another backup was chosen. */
     isNotChosen: v.optional(v.boolean()),
   }),
 ]);
@@ -75,7 +75,7 @@ const foundBackup = v.object({
   sizeBytes: nonNegativeInt,
   modifiedAt: isoTimeString,
   verdict: verdictSchema,
-  /** Absent if the backup couldn't be examined, or if the agent is too old to report this. */
+  /** Absent if the backup couldn't be examined. */
   identity: v.optional(backupIdentitySchema),
   /** Describes any later changes that are stored next to the backup, but that a restore wouldn't apply. */
   notApplied: v.optional(shortText),

@@ -17,7 +17,7 @@ export const certificateRole = v.picklist([
   'etcd-ca',
   'etcd-peer-ca',
   'apiserver-etcd-ca',
-  // The roles below appear only in `controlPlane`, because older plugins reject unknown roles.
+  // The roles below appear only in `controlPlane`.
   'apiserver',
   'apiserver-kubelet-client',
   'front-proxy-client',
@@ -72,7 +72,7 @@ export const certificateReport = v.object({
       signed: v.optional(v.boolean()),
       /**
        * The hosts that the certificate doesn't cover, among those in the member's own URLs and those at which the
-       * node's API server dials the member. Older agents check only the member's own URLs.
+       * node's API server dials the member.
        */
       notCovered: v.optional(v.array(v.string())),
       /** The fingerprints of all certificates in the file; a CA file may hold several. */
@@ -201,7 +201,7 @@ export const nodeDetails = v.object({
       freeBytes: nonNegativeInt,
       hasMember: v.boolean(),
       leftovers: v.optional(v.array(defragLeftover)),
-      /** What fills the disk, largest first. Absent if the disk has room, and from older agents. */
+      /** What fills the disk, largest first. Absent if the disk has room. */
       foreignFiles: v.optional(v.array(foreignFiles)),
     }),
   ),
@@ -302,7 +302,7 @@ export const unreadableObjects = v.object({
     }),
   ),
   count: nonNegativeInt,
-  /** Set if some of the objects are encrypted. Older agents omit this field. */
+  /** Set if some of the objects are encrypted. */
   encryption: v.optional(
     v.object({
       /** Absent if the API server has no --encryption-provider-config. */
@@ -314,7 +314,7 @@ export const unreadableObjects = v.object({
   ),
   /** False if there was no time to read all objects. */
   isComplete: v.boolean(),
-  /** Where an incomplete scan has stopped. Older agents can't continue a scan. */
+  /** Where an incomplete scan has stopped. */
   lastKey: v.optional(v.string()),
 });
 export type UnreadableObjects = v.InferOutput<typeof unreadableObjects>;

@@ -11,10 +11,7 @@ export const keyChangeRequest = v.object({
   value: v.optional(v.string()),
   /** Whether the key has a lease that it should keep. */
   keepsLease: v.optional(v.boolean()),
-  /**
-   * The hexadecimal ID of the lease to attach the key to. Older agents (those that don't serve `keyApi.inspect`)
-   * ignore this field.
-   */
+  /** The hexadecimal ID of the lease to attach the key to. */
   lease: v.optional(v.pipe(v.string(), v.regex(/^[\da-f]{1,16}$/))),
 });
 export type KeyChangeRequest = v.InferOutput<typeof keyChangeRequest>;
@@ -34,11 +31,7 @@ export const rangeDeletion = v.object({
 });
 export type RangeDeletion = v.InferOutput<typeof rangeDeletion>;
 
-export const rangeDeletionReply = v.object({
-  deleted: nonNegativeInt,
-  /** How many ranges this agent accepts per request. Older agents omit this field, and accept 100. */
-  mostRanges: v.optional(nonNegativeInt, 100),
-});
+export const rangeDeletionReply = v.object({ deleted: nonNegativeInt });
 
 export const keyWriteEvent = v.object({
   key: v.string(),

@@ -167,7 +167,7 @@ export const kubernetesHealth = v.object({
   checks: v.optional(v.array(nodeCheck)),
   /** The Kubernetes version in the ConfigMap kubeadm-config, such as `v1.34.3`. */
   configuredVersion: v.optional(v.string()),
-  /** Absent unless kubeadm runs etcd, and from older agents. */
+  /** Absent unless kubeadm runs etcd. */
   kubeadmEtcd: v.optional(kubeadmEtcd),
   /** Why the webhooks or leases could not be read. */
   unchecked: v.optional(v.string()),

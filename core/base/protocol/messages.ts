@@ -219,7 +219,7 @@ export const memberStatus = v.object({
   readMs: v.optional(v.number()),
   /** etcd's error message, if it confirmed the read but denied the agent access because authentication is enabled. */
   wantsUser: v.optional(v.string()),
-  /** The next three are absent before etcd 3.6, and from older agents. */
+  /** The next three are absent before etcd 3.6. */
   storageVersion: v.optional(v.string()),
   /** etcd 3.6.5 leaves this out if the quota is the default. */
   reportedQuotaBytes: v.optional(v.number()),
@@ -316,8 +316,7 @@ export const keyListingSource = v.object({
    */
   unconfirmed: v.optional(v.string()),
   /**
-   * The number of voters, from a member list that a quorum has confirmed. Absent from older agents, or if there is no
-   * quorum.
+   * The number of voters, from a member list that a quorum has confirmed. Absent without a quorum.
    */
   members: v.optional(nonNegativeInt),
 });
@@ -342,7 +341,7 @@ export const blockStreamTrailer = v.object({
    * checksum.
    */
   sha256,
-  /** The result of a snapshot's page check. Absent from older agents, or if the check couldn't run. */
+  /** The result of a snapshot's page check. Absent if the check couldn't run. */
   pages: v.optional(v.union([v.object({ damage: v.string() }), v.object({ unleased: nonExpiringKeyTotals })])),
 });
 export type BlockStreamTrailer = v.InferOutput<typeof blockStreamTrailer>;

@@ -47,7 +47,7 @@ export const memberFolder = v.object({
   hasGhostMembers: v.optional(v.boolean()),
   /** The UID of the kube-system namespace. */
   uid: v.optional(v.string()),
-  /** When the kube-system namespace was created. Older agents report this only if the member responds. */
+  /** When the kube-system namespace was created. */
   createdAt: v.optional(v.string()),
   /** How many values in the database differ from the log. Checked only while the member has no quorum, or a peer is down. */
   alteredCount: v.optional(nonNegativeInt),
@@ -75,7 +75,7 @@ const dataCopy = v.object({
    * created this cluster with new IDs and a new log.
    */
   recoveredFrom: v.optional(memberFolder),
-  /** When the cluster first ran, if the log goes back to its empty start. Older agents omit this field. */
+  /** When the cluster first ran, if the log goes back to its empty start. */
   firstRanAt: v.optional(v.string()),
   /** Set for an unused folder that nobody has moved or copied since etcd last wrote to it. */
   isLeftInPlace: v.optional(v.boolean()),
@@ -124,7 +124,7 @@ export function describeDetachedData({ folder }: DetachedData, dataDir = 'its da
 
 /** The requests that deleted the objects of a vital kind. etcd's history still has the state before them. */
 const massDeletion = v.object({
-  /** The revision of the first request. Older agents report the one that emptied a folder. */
+  /** The revision of the first request. */
   revision: nonNegativeInt,
   /** Set unless a single request emptied all `folders`. */
   isInBatches: v.optional(v.boolean()),
@@ -159,7 +159,7 @@ export const nodeData = v.object({
   setAside: v.array(dataCopy),
   /**
    * Data directories that were created after the one in `own`, and are still where an etcd left them. They may also be
-   * in `setAside`. Like `deletion`, this is reported only to `doctor`, and not by older agents.
+   * in `setAside`. Like `deletion`, this is reported only to `doctor`.
    */
   laterFolders: v.optional(v.array(dataCopy)),
   deletion: v.optional(massDeletion),

@@ -30,10 +30,7 @@ const servingAssumption = v.object({
  * started a new cluster, that cluster's quorum is ignored.
  */
 const noQuorumAssumption = v.object({ that: v.literal('no-quorum'), memberId: hexId });
-/**
- * A wildcard `memberId` for the `no-quorum` assumption, meaning that the node's etcd must not serve any cluster. Older
- * agents don't support this check.
- */
+/** A wildcard `memberId` for the `no-quorum` assumption: the node's etcd must not serve any cluster. */
 export const anyMemberId = '0';
 
 /** The data on this node belongs to this member, and is no newer than when the plan was made. */

@@ -59,14 +59,7 @@ const certificate = v.pipe(v.string(), v.maxLength(16 * 1024));
 /** Stages CA files that are missing, or in which the CA's validity is extended. Later steps issue certificates from the staged CA. */
 const stageAuthoritiesStep = v.object({
   kind: v.literal('stage-authorities'),
-  authorities: v.array(
-    v.object({
-      file: absolutePath,
-      certificate,
-      /** Makes an older agent, which would fail on a missing file, refuse the plan. */
-      isMissing: v.optional(v.literal(true)),
-    }),
-  ),
+  authorities: v.array(v.object({ file: absolutePath, certificate })),
 });
 /** Keeps the old files and renames the staged ones into place. `had` records whether the file existed. */
 const exchangeFilesStep = v.object({

@@ -139,7 +139,7 @@ export const nodeStateReply = v.object({
   clusterApi: v.optional(clusterApiOwner),
   /** etcd first, then any control-plane components. */
   workloads: v.array(workload),
-  /** The node's other static pods, such as kube-vip. Older agents omit this field, and can't restart add-ons. */
+  /** The node's other static pods, such as kube-vip. */
   addOns: v.optional(v.array(addOn)),
   /** Why etcd's membership flags must be edited by hand. Absent if an operation can edit them. */
   etcdFlagsFixed: v.optional(v.string()),

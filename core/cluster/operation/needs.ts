@@ -138,8 +138,7 @@ export const preflightRequest = v.object({
   purpose: shortText,
   /** See `Plan.etcd`. */
   etcd: v.optional(shortText),
-  /** A need that this version doesn't know is decoded as undefined. */
-  needs: v.pipe(v.array(v.fallback(v.optional(nodeRequirement), undefined)), v.maxLength(1000)),
+  needs: v.pipe(v.array(nodeRequirement), v.maxLength(1000)),
 });
 export type PreflightRequest = v.InferOutput<typeof preflightRequest>;
 

@@ -73,7 +73,7 @@ export function describeRevision({
 
 function areWritesInKeptLog(copy: MemberDataCopy, keptCopy: MemberDataCopy): boolean {
   const lastKeptEntry = keptCopy.lastEntry ?? { term: 0, index: 0 };
-  // Older agents don't send a log summary, so compare only the raft indexes.
+  // Without both logs, compare only the raft indexes.
   if (copy.log === undefined || keptCopy.log === undefined) {
     return listsMemberOf(copy, keptCopy) && (copy.appliedIndex ?? copy.lastEntry?.index ?? 0) <= lastKeptEntry.index;
   }
@@ -224,7 +224,7 @@ export function mayBeLeftover(
   const gapsMs = [newCopy.firstRanAt, newCopy.createdAt]
     .map((beganAt = '') => Math.abs(Date.parse(beganAt) - Date.parse(olderCopy.writtenAt ?? '')))
     .filter((gapMs) => !Number.isNaN(gapMs));
-  // Older agents may report no dates.
+  // The dates are unknown if the log is incomplete and the database has no kube-system namespace.
   if (gapsMs.length === 0) return olderCopy.newestRevision <= newCopy.newestRevision;
   return Math.min(...gapsMs) >= sameIncidentWindowMs;
 }

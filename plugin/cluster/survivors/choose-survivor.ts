@@ -80,7 +80,7 @@ function candidatesOfOneCluster(
         : memberGroupOfNode(requestedCandidate.node, view);
     return allCandidates.filter(({ node }) => group?.holders.includes(node));
   }
-  // Older agents don't report enough to compare histories, so compare cluster IDs instead.
+  // A candidate's files couldn't be read, so we can't compare histories. Compare cluster IDs instead.
   const clusterId = requestedCandidate?.raft.clusterId ?? largestClusterId(allCandidates);
   return allCandidates.filter(({ raft }) => raft.clusterId === clusterId);
 }

@@ -1,5 +1,6 @@
 import { wrongUsage, advise, exitCode, type ExitCode } from '../../../core/base/errors/failure.ts';
 import { formatSize } from '../../../core/base/files/format-size.ts';
+import { maxRangesPerDelete } from '../../../core/base/protocol/key-changes.ts';
 import { parseDurationFlag } from '../../../core/base/time/time-flag.ts';
 import { planKeptSnapshot } from '../../backups/kept/keep-file.ts';
 import { saveSafetySnapshot } from '../../backups/save/from-undamaged-member.ts';
@@ -75,9 +76,9 @@ export async function runDeleteMany(options: Options): Promise<ExitCode> {
     signal,
   });
   // Send an empty request first, so that a refusal comes before the slow snapshot.
-  const { mostRanges: maxRanges } = await sendDeletionBatch(reader, { ranges: [], revision: 0 });
+  await sendDeletionBatch(reader, { ranges: [], revision: 0 });
   const snapshotFile = await saveSafetySnapshot(connection, keptFile, totals.revision, context);
-  const deletedCount = await deleteAll(batchSelectedKeyRanges(selectedKeys, totals, maxRanges), totals, {
+  const deletedCount = await deleteAll(batchSelectedKeyRanges(selectedKeys, totals, maxRangesPerDelete), totals, {
     reader,
     file: snapshotFile,
     context,

@@ -72,12 +72,7 @@ export function planJoiningNodeSetup(input: NodeSetupInput): NodeSetup {
     }),
     trusted: authorities
       .filter(({ certFile }) => certificates.some(({ file, facts }) => file === certFile && facts === undefined))
-      .map(({ certFile, source }) => ({
-        file: certFile,
-        certificate: remoteCas.get(source.certFile) ?? '',
-        // A new machine has this version's agent, and the other agents needn't be upgraded for it.
-        ...(input.isNewMachine !== true && { isMissing: true as const }),
-      })),
+      .map(({ certFile, source }) => ({ file: certFile, certificate: remoteCas.get(source.certFile) ?? '' })),
   };
 }
 

@@ -11,7 +11,7 @@ import type { EtcdSetup } from '../../../core/base/protocol/messages.ts';
 import { type Cluster, memberDisplayName, type ReachableNode } from '../../cluster/cluster.ts';
 import { desiredPeerUrls, isSameUrls } from './moves.ts';
 
-/** Undefined if the agent hasn't checked this address. Older agents check only those that etcd advertises. */
+/** Undefined if the agent hasn't checked this address. */
 function hasAddress({ addresses, lostAddresses }: NodeDetails, host: string): boolean | undefined {
   if ([...(addresses?.own ?? []), ...(lostAddresses?.unused ?? [])].includes(host)) return true;
   return [...(addresses?.missing ?? []), ...(lostAddresses?.missing ?? [])].includes(host) ? false : undefined;

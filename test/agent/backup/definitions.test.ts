@@ -100,7 +100,7 @@ test.each<[what: string, before: object, wish: object, then: 'unchanged' | 'goes
   expect(third.since).toBe('paused' in wish ? undefined : since);
 });
 
-test("keeps a schedule's recipients if an older plugin omits them, and clears them on an empty list", async () => {
+test("keeps a schedule's recipients if a request omits them, and clears them on an empty list", async () => {
   const { put, schedule } = await agent();
   await put({ store });
   const usual = { name: 'nightly', cron: '0 2 * * *', store: 'offsite', keep: {} };

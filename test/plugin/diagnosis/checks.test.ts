@@ -69,6 +69,7 @@ test.each([
   const backup = {
     kind: 'file' as const,
     path: '/root/a.db',
+    identity: { contents: 'cluster' as const, revision: 9_000, clusterUid: '0c7d5a1e' },
     sizeBytes: 1,
     modifiedAt: new Date(now).toISOString(),
     verdict,

@@ -78,7 +78,7 @@ test('keeps the advice for a full disk, whatever was edited', () => {
   expect(commands.join()).toMatch(/^(?!.*config repair).*df -h/);
 });
 
-test('having no API server is critical, also with older agents', () => {
+test('having no API server is critical, even without a report on the control plane', () => {
   for (const inspection of [
     onAll(controlPlaneOf({ 'kube-apiserver': exiting }), apiDown),
     inspected([apiDown, apiDown, apiDown]),
@@ -158,11 +158,8 @@ test('does not advise putting back a certificate without its key', () => {
   expect(found(inspection, 'api-server-not-ready').commands.join('\n')).not.toContain('cp /kept');
 });
 
-test.each([
-  ['a current agent', { why: 'any text', isEmpty: true }],
-  ['an older agent', { why: 'it is empty, or does not describe a pod' }],
-])('says how to write an emptied manifest again, as reported by %s', (_, details) => {
-  const faults = [{ kind: 'file-invalid' as const, file: '/m.yaml', ...details }];
+test('says how to write an emptied manifest again', () => {
+  const faults = [{ kind: 'file-invalid' as const, file: '/m.yaml', why: 'any text', isEmpty: true }];
   const sent = controlPlaneOf({ 'kube-apiserver': { state: 'stopped', faults } });
   const inspection = onAll(v.parse(controlPlaneReport, sent), apiDown);
   expect(found(inspection, 'api-server-not-ready').commands.join('\n')).toContain('phase control-plane apiserver');

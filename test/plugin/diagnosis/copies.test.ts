@@ -92,6 +92,7 @@ describe('a data directory that is newer than the served one', () => {
       sizeBytes: 1,
       modifiedAt: writtenAt,
       verdict: { state: 'intact' as const, revision: 400, clusterUid: uid },
+      identity: { contents: 'cluster' as const, revision: 400, clusterUid: uid },
       isOpenToOthers,
     };
     const foundBackups = { nodes: [{ node: 'cp1', backups: [backup] }], clusterUids: [uid] };
@@ -184,6 +185,7 @@ describe('an empty cluster on two members that has overtaken the third', () => {
     const backup = {
       kind: 'file' as const,
       path: '/old.db',
+      identity: { contents: 'cluster' as const, revision: 5_000, clusterUid: uid },
       sizeBytes: 1,
       modifiedAt: inDays(-7),
       verdict,
@@ -259,6 +261,7 @@ describe('a mass deletion', () => {
     sizeBytes: 1,
     modifiedAt: inDays(revision / 1_000 - 1),
     verdict: { state: 'intact' as const, revision, objects, clusterUid },
+    identity: { contents: 'cluster' as const, revision, clusterUid },
     isOpenToOthers: false,
   });
 

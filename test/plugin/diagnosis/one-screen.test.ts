@@ -54,6 +54,7 @@ const backups = Array.from({ length: 12 }, (_, at) => ({
   sizeBytes: 9e6,
   modifiedAt: inDays(-at),
   verdict: { state: 'intact' as const, revision: 900 - at, clusterUid: '91fe22b0' },
+  identity: { contents: 'cluster' as const, revision: 900 - at, clusterUid: '91fe22b0' },
   isOpenToOthers: true,
 }));
 const foundBackups = { clusterUids: ['91fe22b0'], nodes: [{ node: 'cp1', backups }] };

@@ -1,8 +1,6 @@
 /** Tests a plan's prerequisites. */
 import { expect, test } from '@jest/globals';
 import { preflightRequestFor } from '../../../core/cluster/operation/needs-of.ts';
-import { preflightRequest } from '../../../core/cluster/operation/needs.ts';
-import { decodeJson } from '../../../core/base/protocol/decode.ts';
 import { assertCanAddressMembers } from '../../../plugin/operation/without-nodes.ts';
 import { planRestore } from '../../../plugin/repairs/restore/plan-restore.ts';
 import { planOf } from '../../core/cluster/operation/plans.ts';
@@ -16,11 +14,6 @@ test("under NOSPACE, a restore needs quota only for the snapshot's live data, pl
   const { needs } = preflightRequestFor(planRestore(factsOf([nodeState, nodeStateOf('cp2')], { snapshot })), 'cp2');
   expect(needs).toContainEqual(expect.objectContaining({ need: 'quota', database: { bytes: 5 * mib } }));
   expect(needs).toContainEqual({ need: 'space', folder: '/var/lib/etcd', bytes: 5 * mib });
-});
-
-test('an agent skips a requirement that only a newer plugin knows about', () => {
-  const text = JSON.stringify({ purpose: 'it', needs: [{ need: 'luck' }, { need: 'memory' }] });
-  expect(decodeJson(preflightRequest, text, { what: 'the request' }).needs).toEqual([undefined, { need: 'memory' }]);
 });
 
 test('refuses to pause a member through an endpoint that sends each call to another member', () => {

@@ -5,12 +5,9 @@ import { etcdAuthRefusal } from '../../../plugin/safety/refusals.ts';
 const refusalOf = (reason: Reason, why: string) =>
   etcdAuthRefusal([{ node: 'cp1' }, { node: 'cp2', silent: { reason, what: '', why } }]);
 
-test.each([
-  ['a current agent', 'etcd-wants-user'],
-  ['an older agent', 'agent-defect'],
-] as const)('stops the operation if etcd denies access to %s', (_, reason) => {
+test('stops the operation if etcd denies access to the agent', () => {
   const why = 'etcdserver: user name not found';
-  expect(refusalOf(reason, why)).toMatchObject({ reason: 'etcd-wants-user', node: 'cp2', why, exit: 5 });
+  expect(refusalOf('etcd-wants-user', why)).toMatchObject({ reason: 'etcd-wants-user', node: 'cp2', why, exit: 5 });
 });
 
 test('an etcd that is merely down does not stop the operation', () => {

@@ -80,7 +80,7 @@ test('indents a command that the previous line introduces', () => {
   ]);
 });
 
-test("sends a plan's follow-ups as plain text, which older agents understand", () => {
+test("stores a plan's follow-ups as plain text", () => {
   const followUps = [{ what: 'check', next: advise`$ kubectl etcd doctor` }];
   expect(v.parse(plan.entries.aftermath, followUps)).toEqual([{ what: 'check', next: 'kubectl etcd doctor' }]);
 });

@@ -23,7 +23,6 @@ test.each([
       'GET /v1/facts',
       'GET /v1/hash',
       'GET /v1/history',
-      'GET /v1/kubernetes-health',
       'GET /v1/load',
       'GET /v1/logs',
       'GET /v1/members',
@@ -68,7 +67,7 @@ test.each<[target: string, request: AgentRequest]>([
     '/v1/facts?fact=data&check=5&try-write',
     inspectionApi.facts.request({ query: { names: ['data'], checkTimeoutMs: 5, tryWrite: true } }),
   ],
-  ['/v1/operations?after=&repairs=true', operationApi.list.request({ query: { after: '', includeRepairs: true } })],
+  ['/v1/operations?after=', operationApi.list.request({ query: { after: '' } })],
   [
     '/v1/operations/r-2345/do/a%2Fb?term=2&by=n1',
     operationApi.applyStep.request({
@@ -79,6 +78,6 @@ test.each<[target: string, request: AgentRequest]>([
   ],
   ['/v1/all/v1/backup?runs=0', forwardedToAll(backupApi.state.request({ query: { runCount: 0 } }))],
   ['/v1/nodes/cp2/v1/agent', forwardedTo('cp2', agentApi.report.request())],
-])('builds %s, as released agents expect it', (target, request) => {
+])('builds the target %s', (target, request) => {
   expect(request.target).toBe(target);
 });

@@ -35,5 +35,5 @@ test.each<[string, Record<string, Step[]>, object[]]>([
 ])('n1 rehearses %s', (_, stepsByNode, expected) => {
   const steps = Object.entries(stepsByNode).flatMap(([node, list]) => list.map((does) => ({ node, does })));
   const plan = { ...planOf('a: n1 n2'), phases: [createPhase('all', 'everything', steps)] };
-  expect(preflightRequestFor(plan, 'n1').needs.filter((need) => need?.need === 'connections')).toMatchObject(expected);
+  expect(preflightRequestFor(plan, 'n1').needs.filter((need) => need.need === 'connections')).toMatchObject(expected);
 });
