@@ -2,8 +2,8 @@
  * What `hack/test.sh --release` and `--all` play, and in which order. A file that isn't named here is played in full. Each
  * claim of the README is named here, unless an integration file proves it. docs/reference/tested.md sums them up.
  */
-import { filesOf } from '../test/support/environment/projects.ts';
-import { firstTier } from './test-files.ts';
+import { globSync } from 'node:fs';
+import { join } from 'node:path';
 
 export interface Story {
   /** A test file, or a command. */
@@ -12,6 +12,8 @@ export interface Story {
   readonly lab?: string;
   /** Parts of the titles of the cases to play, if not all. The closing check of the cluster is always played. */
   readonly cases?: readonly string[] | undefined;
+  /** Whether other files may run beside it. */
+  readonly sharesMachine?: boolean;
 }
 
 export const nameOf = ({ path, lab, cases }: Story): string =>
@@ -81,20 +83,27 @@ const commands: readonly Story[] = [
 ];
 
 const named = [...sharingThreeNodes, ...spoilingThreeNodes, ...otherShapes].map(({ path }) => path);
-const quickUnitFiles = filesOf('unit').filter((path) => firstTier.includes(path));
+const files = globSync('test/**/*.test.ts', { cwd: join(import.meta.dirname, '..') }).sort();
+const filesIn = (folder: string) => files.filter((path) => path.startsWith(`test/${folder}/`));
+const isQuickUnitTest = (path: string) => !/^test\/(?:integration|e2e|vm)\/|\.(?:integration|conda|slow)\./.test(path);
+/** With their slow cases, these run several clusters at once. */
+const needsMachine = /^test\/integration\/(?:collisions\/|moments\/|setups\/|(?:generated-)?disasters\.)/;
+const withoutLab = files
+  .filter((path) => !/^test\/(?:e2e|vm)\//.test(path))
+  .map((path): Story => ({ path, sharesMachine: !needsMachine.test(path) }));
 
 export const releaseStories: readonly Story[] = [
-  ...filesOf('story', 'unit', 'integration').flatMap((path) => (quickUnitFiles.includes(path) ? [] : { path })),
+  ...withoutLab.filter(({ path }) => !isQuickUnitTest(path)),
   ...commands,
   ...sharingThreeNodes,
-  ...filesOf('e2e').flatMap((path) => (named.includes(path) ? [] : { path, lab: '3' })),
+  ...filesIn('e2e').flatMap((path) => (named.includes(path) ? [] : { path, lab: '3' })),
   ...spoilingThreeNodes,
   ...otherShapes,
-  ...filesOf('vm').map((path) => ({ path })),
+  ...filesIn('vm').map((path) => ({ path })),
 ];
 
 export const allStories: readonly Story[] = [
-  ...quickUnitFiles.map((path) => ({ path })),
+  ...withoutLab.filter(({ path }) => isQuickUnitTest(path)),
   ...releaseStories.map((story) => ({ ...story, cases: undefined })),
   // The kubelet, joins, Jobs and stored objects of Kubernetes 1.20 differ the most.
   ...onLab('--kubernetes 1.20', ['before-install', 'member-add', 'recover', 'restore', 'undelete']),

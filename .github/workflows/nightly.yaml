@@ -53,5 +53,4 @@ jobs:
         if: ${{ !cancelled() }}
         run: |
           hack/lab up --binaries /opt/upstream/bin
-          hack/node --experimental-vm-modules node_modules/jest/bin/jest.js --forceExit --runInBand \
-            --runTestsByPath test/e2e/{restore,recover,member-add,from-nothing}.test.ts
+          npx jest test/e2e/{restore,recover,member-add,from-nothing}.test.ts

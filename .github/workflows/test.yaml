@@ -53,7 +53,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: ${{ fromJSON(inputs.all && '[1, 2, 3, 4, 5, 6, 7, 8]' || '[1]') }}
+        shard: ${{ fromJSON(inputs.all && '[1, 2, 3, 4, 5, 6, 7, 8]' || '[1]') }}
     runs-on: ubuntu-24.04
     timeout-minutes: ${{ inputs.all && 360 || 60 }}
     container:
@@ -75,7 +75,7 @@ jobs:
         # Empty the record. Otherwise the tests that passed for the last release would be skipped.
         run: |
           : > test/release-run.txt
-          KUBECTL_ETCD_TEST_NIGHTLY=yes hack/test.sh --all --part ${{ matrix.part }}/8
+          KUBECTL_ETCD_TEST_NIGHTLY=yes hack/test.sh --all --shard ${{ matrix.shard }}/8
 
   coverage:
     if: ${{ inputs.all }}
@@ -85,7 +85,8 @@ jobs:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false
-      - run: hack/test.sh --coverage
+      - run: hack/setup.sh
+      - run: npx jest --coverage --selectProjects unit
       - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         with:
           name: coverage

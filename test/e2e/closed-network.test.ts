@@ -1,16 +1,17 @@
 /** Checks that neither the plugin nor a node can send anything out of the lab. */
 import { beforeAll, expect, test } from '@jest/globals';
 import { join } from 'node:path';
-import { useLab, type Lab } from '../lab/cluster.ts';
+import type { Lab } from '../lab/cluster.ts';
 import { attempt } from '../lab/command.ts';
 import { bridge, checkout } from '../lab/where.ts';
+import { wholeLab } from './stage.ts';
 
 /** Reserved for documentation (RFC 5737). */
 const outside = '203.0.113.1';
 let lab: Lab;
 
 beforeAll(async () => {
-  lab = await useLab();
+  lab = await wholeLab();
   // Looking up a route sends no packet. If a route exists, fail before any case sends one.
   for (const address of [outside, '10.0.2.15', '169.254.169.254', '2001:db8::1']) {
     const { stderr } = await attempt(['ip', 'route', 'get', address]);

@@ -30,8 +30,10 @@ export function useStageToSpoil(
 }
 
 function useLabToSpoil(prepare: OnReady<LabShape>): void {
-  const cleanup = new AsyncDisposableStack();
+  let cleanup: AsyncDisposableStack;
   beforeAll(async () => {
+    // A retry runs the hooks again.
+    cleanup = new AsyncDisposableStack();
     const usual = await currentState();
     cleanup.defer(() => discardLab(usual));
     await prepare(usual, cleanup);

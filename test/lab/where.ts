@@ -5,7 +5,10 @@ import { basename, join, resolve } from 'node:path';
 export const checkout = resolve(import.meta.dirname, '../..');
 
 /** Holds slow-to-build files that all labs on this machine share. Safe to delete. */
-export const cacheDirectory = resolve(process.env['KUBECTL_ETCD_CACHE'] ?? '/var/cache/kubectl-etcd');
+export const cacheDirectory = resolve(
+  process.env['KUBECTL_ETCD_CACHE'] ??
+    (process.getuid?.() === 0 ? '/var/cache/kubectl-etcd' : join(checkout, 'node_modules/.cache/kubectl-etcd')),
+);
 
 /** The running lab's state and disks; `down` removes it. */
 export const labDirectory = resolve(process.env['KUBECTL_ETCD_LAB'] ?? '/var/lib/kubectl-etcd-lab');

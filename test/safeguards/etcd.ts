@@ -8,7 +8,7 @@ import type { AddressInfo } from 'node:net';
 import { buffer } from 'node:stream/consumers';
 import { loadSync } from '@grpc/proto-loader';
 import { findMethod } from '../../core/cluster/grpc/definitions.ts';
-import { checkout } from '../support/environment/projects.ts';
+import { checkout } from '../lab/where.ts';
 import { listenLocally } from '../support/local/listen-locally.ts';
 
 const snapshotFixture = `${checkout}/test/core/data/snapshot/fixtures/etcd-3.5.db`;

@@ -1,9 +1,10 @@
 /** Plays the tables of destructive commands and jobs, and checks that they are complete. */
 import * as os from 'node:os';
+import { globSync, readFileSync } from 'node:fs';
 import { afterAll, afterEach, beforeAll, describe, expect, jest, test } from '@jest/globals';
 import type { Command } from 'commander';
 import type { CommandContext } from '../../plugin/connect/context.ts';
-import { filesOf, hasSuffix, readSource } from '../support/environment/projects.ts';
+import { checkout } from '../lab/where.ts';
 import { temporaryFolder } from '../support/local/temporary-folder.ts';
 import type { Row } from './rows.ts';
 
@@ -54,10 +55,10 @@ async function etcdctlCommands(): Promise<string[]> {
 
 test('every test that a row names is in the first tier', () => {
   const named = Object.values({ ...commands, ...jobs }).flatMap((row) => Object.entries(row.elsewhere ?? {}));
-  const unitFiles = filesOf('unit').filter((file) => !hasSuffix(file, 'slow'));
+  const unitFiles = globSync(`${checkout}/test/{agent,core,plugin,safeguards}/**/*.test.ts`);
   const missing = named.filter(([text, name]) => {
     const file = unitFiles.find((path) => path.endsWith(`/${name}.test.ts`));
-    return file === undefined || !readSource(file).includes(text);
+    return file === undefined || !readFileSync(file, 'utf8').includes(text);
   });
   expect(missing).toEqual([]);
 });

@@ -21,7 +21,7 @@ import {
 import { KubectlConfig } from './kubectl-config.ts';
 import { requestJson } from './request-json.ts';
 
-export { apiServerFromUrl, apiServerOf } from './api-server.ts';
+export { apiServerOf } from './api-server.ts';
 export type { KubeConfig, KubernetesObject } from './client-node.ts';
 
 /**

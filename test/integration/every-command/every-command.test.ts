@@ -12,7 +12,7 @@ import { kubectlEtcd } from '../../../plugin/commands/program.ts';
 import type { CommandContext } from '../../../plugin/connect/context.ts';
 import { agentProgram } from '../../support/local/local-cluster.ts';
 import { runPlugin } from '../../support/local/run-plugin.ts';
-import { builtModules, programFolder } from '../../repository/packaging/built-modules.ts';
+import { builtModules, programFolder } from '../story/built-modules.ts';
 import { setStage, type Stage } from './stage.ts';
 import { noTerminal, onlyLoaded, steps } from './steps.ts';
 

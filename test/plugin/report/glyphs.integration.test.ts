@@ -3,13 +3,13 @@ import { execFile } from 'node:child_process';
 import { promisify } from 'node:util';
 import { expect, test } from '@jest/globals';
 
-const room = new URL('../../../plugin/report/', import.meta.url).href;
+const folder = new URL('../../../plugin/report/', import.meta.url).href;
 const program = `
-  const { Terminal } = await import('${room}terminal.ts');
-  const { Progress } = await import('${room}progress.ts');
-  const { renderTable } = await import('${room}table.ts');
-  const { renderFailure } = await import('${room}failure.ts');
-  const { glyphs } = await import('${room}glyphs.ts');
+  const { Terminal } = await import('${folder}terminal.ts');
+  const { Progress } = await import('${folder}progress.ts');
+  const { renderTable } = await import('${folder}table.ts');
+  const { renderFailure } = await import('${folder}failure.ts');
+  const { glyphs } = await import('${folder}glyphs.ts');
   process.stderr.isTTY = true;
   const { stdin, stdout, stderr, env } = process;
   const terminal = new Terminal({ stdin, stdout, stderr, env });

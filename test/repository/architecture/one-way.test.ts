@@ -1,6 +1,7 @@
 /** Keeps second implementations out of the source, where the first one has a safeguard that is easy to forget. */
+import { posix } from 'node:path';
 import { expect, test } from '@jest/globals';
-import { files, read } from './import-graph.ts';
+import { files, read } from './sources.ts';
 
 test("every restart of the kubelet first resets systemd's start limit", () => {
   const restarts = files.flatMap((file) =>
@@ -47,4 +48,21 @@ test("steps reach other members only through their context, which the preflight'
   expect(steps.length).toBeGreaterThan(10);
   const ownWays = /peerMemberEndpoint|whyNotServing|createMemberReach|ownEndpointOf/;
   expect(steps.filter((file) => ownWays.test(read(file)))).toEqual([]);
+});
+
+test('commands send only requests that read, and leave changes to the modules below', async () => {
+  const sent: { readonly from: string; readonly name: string; readonly method: string | undefined }[] = [];
+  for (const from of files.filter((file) => file.startsWith('plugin/commands/'))) {
+    const imported = [...read(from).matchAll(/'([./]+\/core\/[^']+\.ts)'/g)].map(([, to = '']) =>
+      posix.join(from, '..', to),
+    );
+    for (const to of imported.filter((file) => read(file).includes('defineEndpoint({'))) {
+      const groups = (await import(`../../../${to}`)) as Record<string, Record<string, { method: string }> | undefined>;
+      for (const [, group = '', name = ''] of read(from).matchAll(/(\w+)\.(\w+)\.request\(/g)) {
+        if (group in groups) sent.push({ from, name, method: groups[group]?.[name]?.method });
+      }
+    }
+  }
+  expect(sent.length).toBeGreaterThan(5);
+  expect(sent.filter(({ method }) => method !== 'GET')).toEqual([]);
 });

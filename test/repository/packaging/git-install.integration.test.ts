@@ -11,7 +11,7 @@ import { promisify } from 'node:util';
 import { afterAll, beforeAll, expect } from '@jest/globals';
 import { create } from 'tar';
 import manifest from '../../../package.json' with { type: 'json' };
-import { checkout } from '../../support/environment/projects.ts';
+import { checkout } from '../../lab/where.ts';
 import { listenLocally } from '../../support/local/listen-locally.ts';
 import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 import { everything, testEach } from '../../support/local/tier.ts';

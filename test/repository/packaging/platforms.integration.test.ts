@@ -11,7 +11,7 @@ import { afterEach, beforeEach, expect, test } from '@jest/globals';
 import { programVersion } from '../../../core/base/versions/version.ts';
 import { installedNodes, platforms } from '../../../packaging/platforms.cjs';
 import { thirdPartyNotices } from '../../../packaging/third-party-notices.ts';
-import { checkout } from '../../support/environment/projects.ts';
+import { checkout } from '../../lab/where.ts';
 import { testAll } from '../../support/local/tier.ts';
 import { downloading } from '../../lab/closed-network.ts';
 

@@ -61,11 +61,11 @@ test('a tag is refused until every story of the release run has passed on its co
   const inCopy = (command: string) => attempt(['sh', '-ec', command], { cwd });
   const commit = 'git add -A; git -c user.name=a -c user.email=a@example.com commit -qm change';
   const checkAfter = (change: string) => inCopy(`${change}; hack/release check v${programVersion}`);
-  const passAll = `import * as r from './hack/test-record.ts'; import { releaseStories } from './hack/release-stories.ts';
+  const passAll = `import * as r from './hack/release-record.ts'; import { releaseStories } from './hack/release-stories.ts';
     const record = new r.TestRecord(r.recordFile, r.treeOfCommit());
     for (const story of releaseStories) record.add(story, { passed: true, seconds: 1 });`;
   const refused = (text: string) => ({ code: 1, stderr: expect.stringContaining(text) });
-  const names = 'hack core krew manifests test/e2e test/support/environment package.json CHANGELOG.md';
+  const names = 'hack core krew manifests test/e2e package.json CHANGELOG.md';
   await inCopy(`tar -cC '${root}' ${names} | tar -x; ln -s '${root}/node_modules' .; : > test/release-run.txt`);
   expect(await checkAfter(`git init -q; ${commit}`)).toMatchObject(refused('test/e2e/restore.test.ts'));
   const recorded = `hack/node --input-type=module -e "${passAll}"`;

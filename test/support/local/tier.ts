@@ -1,6 +1,6 @@
 /**
- * Declares test cases that only `hack/test.sh --release` and `--all` run. They are declared in every run, so that the faster runs
- * count them as skipped.
+ * Declares the slow cases, which KUBECTL_ETCD_TEST_ALL=yes switches on, as `hack/test.sh --release` and `--all` do. They
+ * are declared in every run, so that the faster runs count them as skipped.
  */
 import { format } from 'node:util';
 import { describe, test } from '@jest/globals';

@@ -3,7 +3,7 @@
  * first.
  */
 import { describe, expect, jest, test } from '@jest/globals';
-import { globSync, writeFileSync } from 'node:fs';
+import { globSync, readFileSync, writeFileSync } from 'node:fs';
 import { HostFilesystem } from '../../../../agent/host/fs/root.ts';
 import { toExecutableStep } from '../../../../agent/operation/steps/drivers.ts';
 import { changeMembership } from '../../../../core/api/member/membership.ts';
@@ -13,7 +13,6 @@ import { memberProfile } from '../../../../core/cluster/operation/certificate-pr
 import { restoredClusterIdentity } from '../../../../core/cluster/operation/identity.ts';
 import type { Step, StepKind } from '../../../../core/cluster/operation/steps.ts';
 import { flipped, resealed, structuresOf } from '../../../core/data/snapshot/fixtures/fixtures.ts';
-import { readSource } from '../../../support/environment/projects.ts';
 import { putFile } from '../../../support/local/put-file.ts';
 import {
   at,
@@ -335,7 +334,7 @@ describe.each(Object.entries(table))('the step %s', (kind, row) => {
     if (typeof entry === 'string') {
       test(`is also tested in ${entry}`, () => {
         const [file, title] = entry.split(': ');
-        expect(readSource(`test/agent/operation/steps/${file}`)).toContain(title);
+        expect(readFileSync(`${import.meta.dirname}/${file}`, 'utf8')).toContain(title);
       });
       continue;
     }

@@ -1,37 +1,41 @@
-/** No test file is left out of both CI and the release run, and the release run's record can't vouch for other code. */
+/** The release run plays what it names, and its record can't vouch for other code. */
 import { existsSync, globSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from '@jest/globals';
 import { allStories, releaseStories } from '../../../hack/release-stories.ts';
-import { secondTier } from '../../../hack/test-files.ts';
-import { recordFile, TestRecord } from '../../../hack/test-record.ts';
-import { batchesOf, shareOf } from '../../../hack/test-release.ts';
-import { filesToRetry } from '../../../hack/test-run.ts';
-import { checkout } from '../../support/environment/projects.ts';
+import { recordFile, TestRecord } from '../../../hack/release-record.ts';
+import { batchesOf, whatDidNotRun } from '../../../hack/release-run.ts';
+import { checkout } from '../../lab/where.ts';
 import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
-test('every test file runs in CI or in the release run', () => {
+test('--all plays every test file, and every story exists', () => {
   const files = globSync('{agent,core,plugin,hack,krew,packaging,test}/**/*.{test,spec}.*', { cwd: checkout });
-  const played = new Set([...Object.values(secondTier).flat(), ...releaseStories.map(({ path }) => path)]);
+  const played = allStories.map(({ path }) => path);
   expect(files.length).toBeGreaterThan(500);
-  expect(files.filter((file) => !played.has(file))).toEqual([]);
-  expect([...played, ...allStories.map(({ path }) => path)].filter((at) => !existsSync(join(checkout, at)))).toEqual(
-    [],
-  );
+  expect(files.filter((file) => !played.includes(file))).toEqual([]);
+  expect(played.filter((path) => !existsSync(join(checkout, path)))).toEqual([]);
 });
 
-test('the parts of the release run play each story once, and a lab has the machine to itself', () => {
-  const batches = [1, 2, 3, 4].flatMap((number) => batchesOf(shareOf(releaseStories, { number, total: 4 })));
+test('the release run plays each story once, and a lab has the machine to itself', () => {
+  const batches = batchesOf(releaseStories);
   const played = batches.flat().map(({ path }) => path);
   expect(played.toSorted()).toEqual([...new Set(releaseStories.map(({ path }) => path))].sort());
   expect(batches.filter((batch) => batch.length > 1 && batch.some(({ lab }) => lab))).toEqual([]);
-  expect(batches).toContainEqual([{ path: 'test/integration/disasters.test.ts' }]);
+  expect(batches).toContainEqual([expect.objectContaining({ path: 'test/integration/disasters.test.ts' })]);
 });
 
-test('only a failed file of the lab is run again', () => {
-  const failed = ['test/e2e/restore.test.ts', 'test/integration/roles.test.ts', 'test/core/base/files/durable.test.ts'];
-  const results = [...failed.map((file) => ({ file, failed: ['a case'] })), { file: 'test/e2e/a.test.ts', failed: [] }];
-  expect(filesToRetry(results)).toEqual(['test/e2e/restore.test.ts']);
+test.each([
+  [undefined, 'passed', undefined],
+  [['(systemd) works'], 'passed', undefined],
+  [['(systemd) works', 'recover'], 'passed', 'no such case ran: recover'],
+  [undefined, 'pending', 'no case ran'],
+])('a story with the cases %j, whose first case is %s, has the problem %j', (cases, status, problem) => {
+  const assertionResults = [
+    { status, fullName: 'restore (systemd) works' },
+    { status: 'pending', fullName: 'recover works' },
+  ];
+  const report = { name: 'a.test.ts', status: 'passed', startTime: 0, endTime: 1, assertionResults };
+  expect(whatDidNotRun({ path: 'a.test.ts', cases }, report)).toBe(problem);
 });
 
 const folder = temporaryFolder();

@@ -13,7 +13,7 @@ const git = (...argv: readonly string[]): string[] =>
 
 const isCode = (path: string) => !path.endsWith('.md') && !path.startsWith('docs/') && path !== recordFile;
 /** A change to one of these files can't change the result of another test. */
-const isIndependent = (path: string) => /\.test\.ts$|^test\/bench\/|^hack\/(?:test-.*|release-stories)\.ts$/.test(path);
+const isIndependent = (path: string) => /\.test\.ts$|^test\/bench\/|^hack\/(?:test[-.].*|release-.*\.ts)$/.test(path);
 
 /** A commit's files, each with the ID of its contents. */
 export type Tree = ReadonlyMap<string, string>;
