@@ -97,9 +97,11 @@ function playAll(stories: readonly Story[], record: TestRecord): Step[] {
 
 /** Jest shards all files, and not only the pending ones, so that a shard stays the same when a run is resumed. */
 function inShard(stories: readonly Story[], shard: string): Story[] {
+  const [index = 0, count = 0] = /^(\d+)\/(\d+)$/.exec(shard)?.slice(1).map(Number) ?? [];
+  if (index < 1 || index > count) throw new Error(`--shard ${shard} is not a shard such as 2/8`);
   const files = execFileSync(process.execPath, [jest, '--listTests', `--shard=${shard}`], { encoding: 'utf8' });
   const isInShard = (story: Story) =>
-    isCommand(story) ? shard.startsWith('1/') : files.split('\n').includes(resolve(story.path));
+    isCommand(story) ? index === 1 : files.split('\n').includes(resolve(story.path));
   return stories.filter(isInShard);
 }
 

@@ -72,7 +72,16 @@ first_tier_tests() {
   fi
 }
 
+# The set-up of Jest's projects would fetch these too, but with the cores idle.
+fetch_programs() {
+  step 'etcd is fetched' node test/lab/fetch-etcd.ts
+  command -v micromamba > /dev/null || return 0
+  step 'Kubernetes is fetched' node test/lab/fetch-kubernetes.ts
+  step 'Helm is fetched' node test/lab/fetch-helm.ts
+}
+
 all_checks() {
+  fetch_programs
   format_and_types
   step lint oxlint
   step imports depcruise core agent plugin
