@@ -82,7 +82,7 @@ export async function openStage(options: { readonly installed: boolean } = { ins
       await rm(work, { recursive: true, force: true });
     },
   };
-  if (options.installed) await installQuickly(stage);
+  if (options.installed) await installQuickly(lab, stage.untilWell);
   return stage;
 }
 
@@ -90,13 +90,13 @@ export async function openStage(options: { readonly installed: boolean } = { ins
  * Sending Node.js through the API server is the slowest part of an install, so this copies it to new nodes
  * first. Tests that run `install` themselves send everything.
  */
-async function installQuickly({ lab, untilWell }: Stage): Promise<void> {
+export async function installQuickly(lab: Lab, install: () => Promise<unknown>): Promise<void> {
   const folders = lab.nodes
     .map(({ root }) => join(root, 'var/lib/kubectl-etcd/program'))
     .filter((programs) => !existsSync(programs))
     .map((programs) => join(programs, '0.0.0'));
   await Promise.all(folders.map((folder) => cp(process.execPath, join(folder, 'node'))));
-  await untilWell();
+  await install();
   await Promise.all(folders.map((folder) => rm(folder, { recursive: true, force: true })));
 }
 

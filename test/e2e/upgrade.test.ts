@@ -31,7 +31,7 @@ import {
 import { withoutApiServers } from './injuries.ts';
 import { consent, restoreCaseMs as caseMs } from './restoring.ts';
 import { sshToNodes } from './ssh-to-nodes.ts';
-import { clusterName } from './stage.ts';
+import { clusterName, installQuickly } from './stage.ts';
 
 /** An agent's restart may cost an increment or two, but not a whole minute. */
 const maxGapSeconds = 45;
@@ -52,13 +52,13 @@ const releasedPlugin = async (...argv: string[]) =>
   done(await stage.plugin(argv, { program: join(release, 'dist/kubectl-etcd') }));
 const identity = () => ['--identity', file('key.txt', oldKey.identity)];
 
-async function installRelease(folder: string): Promise<void> {
-  await releasedPlugin('install', '--name', clusterName, ...consent);
+async function installRelease(): Promise<void> {
+  await installQuickly(stage.lab, () => releasedPlugin('install', '--name', clusterName, ...consent));
   const { accessKeyId, secretAccessKey } = swift.credentials;
   const credentials = `[default]\naws_access_key_id = ${accessKeyId}\naws_secret_access_key = ${secretAccessKey}\n`;
   const server = ['--endpoint', swift.endpoint, '--region', swift.region, '--encrypt-to', oldKey.recipient];
   const secret = ['--credentials-file', file('credentials', credentials)];
-  await releasedPlugin('store', 'add', 'main', `s3://etcd-backups/${folder}`, ...server, ...secret);
+  await releasedPlugin('store', 'add', 'main', 's3://etcd-backups/install', ...server, ...secret);
   const timing = ['--every', '1m', '--increments', '10s', '--jitter', '0s'];
   await releasedPlugin('schedule', 'set', 'main', ...timing, '--keep-last', '20');
 }
@@ -114,12 +114,10 @@ async function expectBackupsGoOn(upgradeAgents: () => Promise<void>): Promise<vo
 
   await upgradeAgents();
 
-  const endMs = Date.now();
-  const backups = await untilBackup('full', endMs);
+  const backups = await untilBackup('increment', Date.now());
   const timesMs = backups.map(({ time }) => Date.parse(time)).filter((ms) => ms > startMs);
   const gapsSeconds = timesMs.map((ms, index) => Math.round((ms - (timesMs[index - 1] ?? startMs)) / 1000));
-  const tookSeconds = Math.round((endMs - startMs) / 1000);
-  process.stderr.write(`    upgraded in ${tookSeconds} s; seconds between backups: ${gapsSeconds.join(' ')}\n`);
+  process.stderr.write(`    seconds between backups: ${gapsSeconds.join(' ')}\n`);
   await expectAgents('same', 'same', 'same');
   expect(backups.map(({ name }) => name)).toEqual(expect.arrayContaining(earlier.map(({ name }) => name)));
   expect(await readInstallation()).toMatchObject(installation);
@@ -127,19 +125,6 @@ async function expectBackupsGoOn(upgradeAgents: () => Promise<void>): Promise<vo
   await eventually(async () => done(await stage.plugin(['schedule', 'status', ...identity()])), 30_000, pollMs);
   expect(Math.max(...gapsSeconds)).toBeLessThanOrEqual(maxGapSeconds);
 }
-
-testAll(
-  'install upgrades the agents, and the old access file still works',
-  async () => {
-    await using cleanup = new AsyncDisposableStack();
-    cleanup.defer(async () => void done(await stage.plugin(['uninstall', ...consent])));
-    await installRelease('install');
-    await releasedPlugin('access', 'save', 'anna.json', '--name', 'anna');
-    await expectBackupsGoOn(async () => void done(await stage.install()));
-    done(await stage.plugin(['schedule', 'remove', 'main', '--access', 'anna.json']));
-  },
-  caseMs,
-);
 
 testAll(
   'helm upgrade replaces the agents one at a time',
@@ -164,37 +149,33 @@ testAll(
       expect(refused.stderr).toContain('helm upgrade');
       await upgrade(values);
       await eventually(() => expectAgents('same', 'same', 'same'), twoMinutesMs, pollMs);
+      await untilBackup('full', Date.now());
     });
   },
   caseMs,
 );
 
 testAll(
-  'without an API server, a refused restore prints an install --ssh that works, and mixed agents take backups',
+  'in an outage, the printed install --ssh upgrades the nodes that it reaches, and install later upgrades the last one',
   async () => {
-    await installRelease('ssh');
+    await installRelease();
     await using ssh = await sshToNodes(stage);
-    const overSsh = async (logins: string) =>
-      done(await stage.plugin(['install', '--ssh', logins], { environment: { PATH: ssh.PATH } }));
-    const printedLogins = async (...argv: string[]) => {
-      const { stderr } = expectCode(await stage.plugin([...argv, ...consent]), 5);
-      expect(stderr).toContain('/var/lib/kubectl-etcd/program/current/kubectl-etcd');
-      return /kubectl etcd install --ssh (\S+)/.exec(stderr)?.[1] ?? stderr;
-    };
+    await ssh.stop('cp3');
 
     await expectBackupsGoOn(async () => {
       await using outage = await withoutApiServers(stage);
-      const logins = (await printedLogins('restore', 'latest', ...identity())).split(',');
-      expect(logins).toHaveLength(3);
-      await overSsh(logins[0] ?? '');
-      await expectAgents('same', 'older', 'older');
-      await untilBackup('full', Date.now());
+      const { stderr } = expectCode(await stage.plugin(['restore', 'latest', ...identity(), ...consent]), 5);
+      expect(stderr).toContain('/var/lib/kubectl-etcd/program/current/kubectl-etcd');
+      const printed = /kubectl etcd (install --ssh \S+)/.exec(stderr)?.[1] ?? stderr;
+      expectCode(await stage.plugin(printed.split(' '), { environment: { PATH: ssh.PATH } }), 3);
+      const mixedSinceMs = Date.now();
 
-      await overSsh(await printedLogins('put', '/refused', 'value'));
-      await expectAgents('same', 'same', 'same');
-      // The release's DaemonSet is still there, and must not bring its agents back.
       await outage.undo();
       await stage.lab.untilHealthy({ timeoutMs: 150_000 });
+      await untilBackup('full', mixedSinceMs);
+      // The release's DaemonSet is still there, and must not bring its agents back.
+      await expectAgents('same', 'same', 'older');
+      done(await stage.install());
     });
   },
   caseMs,
