@@ -52,6 +52,7 @@ const spoilingThreeNodes = onLab('3', [
   ['from-nothing', 'all three are repaired over SSH'], // doctor --fix --ssh works with nothing on the nodes.
   'rescue', // One survivor of three is rescued with nothing installed.
   ['chart', 'with Helm', 'helm template'], // Helm deploys the agents and their backups.
+  'upgrade', // The last release's agents are upgraded, and backups go on.
   ['control-plane', 'config repair checks', 'no longer valid YAML', 'indented with a tab', 'could harm etcd'],
   ['control-plane-nodes', 'The same bad edit', 'starts no kubelet'],
   ['two-injuries', 'expired certificates and a damaged database', 'a restore stops at once'],

@@ -76,8 +76,9 @@ function withFormerAddresses(agentAddress: AgentAddress, formerAddress: AgentAdd
 }
 
 /**
- * Adds the API servers' hosts for a node that has no address of its own in the file. Older agents announce only their
- * default route's address, which may be missing, or the same on every node. Once one agent answers, the file is updated.
+ * Adds the API servers' hosts for a node that has no address of its own in the file. A file stored by an earlier
+ * release has only the default route's address, which may be missing, or the same on every node. Once one agent answers,
+ * the file is updated.
  */
 export function withApiServerHosts(
   agentAddress: AgentAddress | undefined,
@@ -166,7 +167,7 @@ async function fetchClusterInfo(
   return { agentAddresses, name: clusterName, uid, stores, revocations: signerRevocations(state.register) };
 }
 
-/** Whether the agent's store versions differ from the file's. Older agents report none. */
+/** Whether the agent's store versions differ from the file's. Only administrators get them. */
 function storeVersionsDiffer(
   agentStores: AccessState['stores'],
   fileStores: NetworkAccessFile['stores'] = [],

@@ -234,7 +234,7 @@ export function roleOfMachine(
 
 const listedOperationSchema = v.pipe(
   v.object({ id: v.string(), title: v.string(), open: v.boolean(), isRebuild: v.optional(v.boolean()) }),
-  // Older versions mark a rebuild only by its title.
+  // Plans stored by earlier releases mark a rebuild only by its title.
   v.transform(({ id, title, open, isRebuild = title.startsWith('rebuild ') }) => ({ id, open, isRebuild })),
 );
 const operationListSchema = v.object({ operations: v.array(listedOperationSchema) });

@@ -38,7 +38,7 @@ export function leftOutFollowUp(
     leftOutMachines = [],
   }: { readonly formerMembers?: readonly FormerMember[]; readonly leftOutMachines?: readonly NodeAddresses[] },
 ): NonNullable<Plan['aftermath']>[number] {
-  // The member's address comes first, because an older agent may have announced one that every node has.
+  // The member's address comes first, because a stored node record may have one that every node has.
   const { addresses } = nodeAtUrls(node, formerMembers.find((member) => member.node === node)?.peerUrls);
   const otherAddresses = leftOutMachines.find(({ name }) => name === node)?.addresses ?? [];
   const machine = { name: node, addresses: [...addresses, ...otherAddresses] };
