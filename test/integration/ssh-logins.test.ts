@@ -43,6 +43,7 @@ interface Site {
   readonly config?: readonly string[];
   readonly prepare?: (server: SftpServer) => unknown;
   readonly isWindows?: boolean;
+  readonly environment?: NodeJS.ProcessEnv;
   /** Every question that the user sees for two nodes, with the answer. */
   readonly dialog?: readonly (readonly [RegExp, string])[];
 }
@@ -64,7 +65,7 @@ async function setUp(site: Site): Promise<SftpServer> {
   write('config', lines.join('\n').replaceAll('WORK', work));
   write('ssh', `#!/bin/sh\nexec /usr/bin/ssh -F ${file('config')} "$@"\n`, 0o755);
   await site.prepare?.(server);
-  process.env = { PATH: `${work}:${env['PATH']}`, TMPDIR: work };
+  process.env = { PATH: `${work}:${env['PATH']}`, TMPDIR: work, ...site.environment };
   if (site.isWindows === true) Object.defineProperty(process, 'platform', { value: 'win32' });
   return server;
 }
@@ -134,7 +135,15 @@ testRows<readonly [string, Site]>({
         },
       },
     ],
-    ['a user certificate, on Windows', { isWindows: true, prepare: certify }],
+    [
+      'a user certificate and KUBECTL_ETCD_SSH_CLIENT=ssh, on Windows',
+      { isWindows: true, prepare: certify, environment: { KUBECTL_ETCD_SSH_CLIENT: 'ssh' } },
+    ],
+    ['a key in the agent, on Windows', { isWindows: true, prepare: () => moveKeyToAgent() }],
+    [
+      'a key and a sudo password, on Windows',
+      { isWindows: true, sudoers: sudoWithPassword, dialog: [[/^\[sudo]/, password]] },
+    ],
     [
       'a host that is known only by its CA',
       {
@@ -384,11 +393,20 @@ testAll(
   caseMs,
 );
 
-testAll(
-  'logs in with a key file that ssh ignores because others can read it',
-  async () => {
-    await setUp({ sshd: ['PasswordAuthentication no'], prepare: () => chmodSync(file('key'), 0o644) });
-    await expectRootShell(await loginsWith([]).logins.logIn('jane@cp1'));
+testRows<readonly [string, Site, RegExp]>({
+  usual: [],
+  others: [
+    ['a key that others can read', { prepare: () => chmodSync(file('key'), 0o644) }, /chmod 600 \S+key/],
+    ['a user certificate on Windows', { isWindows: true, prepare: certify }, /set KUBECTL_ETCD_SSH_CLIENT=ssh/],
+  ],
+})(
+  'tries no second client after a refusal, and names the way in with %s',
+  async (_title, site, advice) => {
+    await setUp({ ...site, sshd: ['PasswordAuthentication no'] });
+    await expect(loginsWith([]).logins.logIn('jane@cp1')).rejects.toMatchObject({
+      reason: 'ssh-refused',
+      next: expect.stringMatching(advice),
+    });
   },
   caseMs,
 );

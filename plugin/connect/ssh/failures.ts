@@ -1,3 +1,4 @@
+import type { Message } from '../../../core/base/errors/advice.ts';
 import { advise, exitCode, Failure, refusalFailure } from '../../../core/base/errors/failure.ts';
 import { quotedCommand } from '../../../core/base/text/shell.ts';
 import type { SshSettings } from './settings.ts';
@@ -39,18 +40,18 @@ function hostKeyStateIn(stderr: string): 'revoked' | 'changed' | 'unknown' {
   return stderr.includes('HAS CHANGED') ? 'changed' : 'unknown';
 }
 
-export function hostKeyFailure(
-  { destination, host, knownHostsName }: SshSettings,
-  state: 'revoked' | 'changed' | 'unknown',
-  why: string,
-): Failure {
+export function hostKeyFailure(settings: SshSettings, state: 'revoked' | 'changed' | 'unknown', why: string): Failure {
+  const { destination, host, knownHostsName } = settings;
   const [problem, advice] = {
     revoked: ['was revoked', 'find out why before you log in'],
     changed: [
       'has changed: a different machine, or someone is intercepting the connection',
       `if it was reinstalled: ${quotedCommand`ssh-keygen -R ${knownHostsName}`}, then ${sshCommandFor(destination)}`,
     ],
-    unknown: ['is not known yet', advise`compare it, then answer yes: $ ${sshCommandFor(destination)}`],
+    unknown: [
+      'is not known yet',
+      withWindowsHint(advise`compare it, then answer yes: $ ${sshCommandFor(destination)}`, settings),
+    ],
   }[state];
   const details = {
     reason: 'ssh-host-key',
@@ -68,19 +69,25 @@ export function isDistrusted(failure: Failure): boolean {
   return failure.reason === 'ssh-host-key' && !(failure instanceof UnknownHostKeyFailure);
 }
 
-/** Whether ssh has skipped a key file that the built-in client may accept, such as a mounted Secret with mode 0644. */
-export function hasSkippedKey({ reason, why = '' }: Failure): boolean {
-  return reason === 'ssh-refused' && /^Load key/m.test(why);
-}
-
-export function loginRefusedFailure({ host, user, destination }: SshSettings, why: string, cause?: unknown): Failure {
+export function loginRefusedFailure(settings: SshSettings, why: string, cause?: unknown): Failure {
+  const { host, user, destination } = settings;
+  const openKey = /^Load key "(.+)": bad permissions/m.exec(why)?.[1];
   return refusalFailure({
     reason: 'ssh-refused',
     what: `${host} refuses the login of ${user}`,
     why,
-    next: advise`try it yourself: $ ${sshCommandFor(destination)}`,
+    next:
+      openKey === undefined
+        ? withWindowsHint(advise`try it yourself: $ ${sshCommandFor(destination)}`, settings)
+        : advise`ssh ignores a key that others can read, so make it private: $ chmod 600 ${openKey}`,
     cause,
   });
+}
+
+/** On Windows, ssh may get in where the built-in client doesn't, for example with a certificate or a security key. */
+function withWindowsHint(advice: Message, { hasProgram, insistsOnProgram }: SshSettings): Message {
+  if (process.platform !== 'win32' || !hasProgram || insistsOnProgram) return advice;
+  return advise`${advice}; if ssh logs in without a question, set KUBECTL_ETCD_SSH_CLIENT=ssh, and try again`;
 }
 
 const closedBeforeLoginPattern =

@@ -2,7 +2,7 @@ import { catchFailure, Failure } from '../../../core/base/errors/failure.ts';
 import type { Prompts } from '../../report/terminal.ts';
 import { BuiltInClient } from './built-in/client.ts';
 import type { SshConnection } from './connection.ts';
-import { hasSkippedKey, isDistrusted } from './failures.ts';
+import { isDistrusted } from './failures.ts';
 import { rememberWorkingLogin } from './guess-destinations.ts';
 import { findSudoCaller, sudoCallerName } from './local-user.ts';
 import { logInShared, logInUnshared } from './program-login.ts';
@@ -121,44 +121,26 @@ export class SshDialer implements Disposable {
     return await this.#logIn(settings, this.#prompter);
   }
 
+  /**
+   * Logs in with one client, which is chosen before the server is contacted. That is the ssh program, unless it is
+   * missing or can't share a connection, as on Windows. It would then log in again for each command, which is slow,
+   * trips rate limits, and rules out passwords.
+   */
   async #logIn(settings: SshSettings, prompter: Prompter): Promise<SshConnection> {
     const signal = this.#signal;
     signal.throwIfAborted();
-    if (!settings.hasProgram) return await this.#logInBuiltIn(settings, prompter);
-    const sharedResult = await catchFailure(logInShared(settings, { prompter, signal }));
-    if (!(sharedResult instanceof Failure)) {
-      return sharedResult ?? (await this.#logInWithoutSharing(settings, prompter));
+    if (settings.hasProgram) {
+      const sharedConnection = await logInShared(settings, { prompter, signal });
+      if (sharedConnection !== undefined) return sharedConnection;
+      // The built-in client would open the sudo caller's files as root.
+      if (settings.insistsOnProgram || settings.localUser.uid !== undefined) {
+        return await logInUnshared(settings, signal);
+      }
     }
-    if (!hasSkippedKey(sharedResult) || settings.localUser.uid !== undefined) throw sharedResult;
-    const builtInResult = await catchFailure(this.#logInBuiltIn(settings, this.#silentPrompter));
-    if (builtInResult instanceof Failure) throw sharedResult;
-    return builtInResult;
-  }
-
-  /**
-   * Logs in when the ssh program can't share a connection, as on Windows. The program would log in again for each
-   * command, which is slow, trips rate limits and repeats every prompt. So we prefer the built-in client, and use the
-   * program only if that client can't log in.
-   */
-  async #logInWithoutSharing(settings: SshSettings, prompter: Prompter): Promise<SshConnection> {
-    // To log in as the sudo caller, always use the ssh program. The built-in client would access that user's files as
-    // root.
-    if (settings.localUser.uid !== undefined) return await logInUnshared(settings, this.#signal);
-    const builtInResult = await catchFailure(this.#logInBuiltIn(settings, this.#silentPrompter));
-    if (!(builtInResult instanceof Failure)) return builtInResult;
-    const programResult = await catchFailure(logInUnshared(settings, this.#signal));
-    if (!(programResult instanceof Failure)) return programResult;
-    if (!prompter.canAsk || builtInResult.reason === 'ssh-unreachable' || isDistrusted(programResult)) {
-      throw programResult;
-    }
-    return await this.#logInBuiltIn(settings, prompter);
-  }
-
-  #logInBuiltIn(settings: SshSettings, prompter: Prompter): Promise<SshConnection> {
-    this.#signal.throwIfAborted();
-    const client = this.#builtInClients.get(prompter) ?? new BuiltInClient(prompter, this.#signal);
+    signal.throwIfAborted();
+    const client = this.#builtInClients.get(prompter) ?? new BuiltInClient(prompter, signal);
     this.#builtInClients.set(prompter, client);
-    return client.connect(settings);
+    return await client.connect(settings);
   }
 }
 

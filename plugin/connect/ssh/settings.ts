@@ -14,6 +14,8 @@ export interface SshSettings {
   readonly localUser: LocalUser;
   /** Whether ssh is installed. */
   readonly hasProgram: boolean;
+  /** Whether the user wants ssh even where it can't share a connection. */
+  readonly insistsOnProgram: boolean;
   /** The options that have a value, by their names in lower case. */
   readonly options: ReadonlyMap<string, string>;
   readonly isProxied: boolean;
@@ -120,6 +122,7 @@ function parseSshSettings(
       : expandTokens(agentSetting.replace(/^\$(\w+)$/, (_match, name: string) => environment[name] ?? ''));
   return {
     ...base,
+    insistsOnProgram: environment['KUBECTL_ETCD_SSH_CLIENT'] === 'ssh',
     options: new Map(
       [...options.keys()].map((name) => [name, optionValue(name) ?? ''] as const).filter(([, value]) => value !== ''),
     ),
