@@ -29,7 +29,7 @@ const missingFileAdvice = 'give the store other credentials, or put that file on
  */
 export async function withCredentialsFileErrors<Parsed>(
   { path, url }: { readonly path: string; readonly url: string },
-  parse: () => Promise<Parsed>,
+  parse: () => Parsed | Promise<Parsed>,
 ): Promise<Parsed> {
   try {
     return await parse();

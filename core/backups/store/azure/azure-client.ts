@@ -64,7 +64,7 @@ export async function openAzureSession(
     const loadContainer = await createCredentialsFileLoader(path, { ...options, url }, (text) =>
       withCredentialsFileErrors(
         { path, url },
-        async () => await createClient((await azureCredentialsFromText(text)).credentials),
+        async () => await createClient(azureCredentialsFromText(text).credentials),
       ),
     );
     return { ...session, container: loadContainer };
@@ -79,9 +79,7 @@ async function readEndpointFromFile(
   options: { readonly hostRoot?: string | undefined },
 ): Promise<string | undefined> {
   const text = await readCredentialsFile(path, { ...options, url });
-  return await withCredentialsFileErrors({ path, url }, async () =>
-    azureEndpoint(await azureCredentialsFromText(text), account),
-  );
+  return await withCredentialsFileErrors({ path, url }, () => azureEndpoint(azureCredentialsFromText(text), account));
 }
 
 /**

@@ -2,14 +2,9 @@
  * Finds the endpoint configured alongside Azure credentials. Ignoring it would send the backups to the public cloud.
  */
 import { redactedEndpoint } from '../endpoint.ts';
-import {
-  badCredentialsFailure,
-  matchingSettings,
-  assertNoPlaceholders,
-  findUniqueSetting,
-  type Setting,
-} from '../settings/setting.ts';
-import { azureSettingPattern, type FoundAzureCredentials } from './azure-settings.ts';
+import type { AzureSetting } from '../settings/names.ts';
+import { badCredentialsFailure, assertNoPlaceholders, findSetting, type NamedValue } from '../settings/setting.ts';
+import type { FoundAzureCredentials } from './azure-settings.ts';
 
 const publicSuffix = 'core.windows.net';
 const suffixByCloud: Readonly<Record<string, string>> = {
@@ -21,11 +16,8 @@ const suffixByCloud: Readonly<Record<string, string>> = {
 };
 
 /** Finds the setting that holds the blob service's address. */
-export function findBlobEndpointSetting({ settings }: FoundAzureCredentials): Setting | undefined {
-  return (
-    findUniqueSetting(settings, /^sasaddress$/) ??
-    findUniqueSetting(settings, azureSettingPattern('(blob|service)?endpoint|accounturl'))
-  );
+export function findBlobEndpointSetting({ sasAddress, settings }: FoundAzureCredentials): NamedValue | undefined {
+  return sasAddress ?? findSetting(settings, 'endpoint');
 }
 
 /**
@@ -38,16 +30,16 @@ export function azureEndpoint(credentials: FoundAzureCredentials, account: strin
   const endpoint =
     endpointSetting === undefined
       ? endpointOfCloud(credentials.settings, account)
-      : validatedOrigin(endpointSetting, account);
+      : validatedOrigin(endpointSetting, account, credentials);
   return endpoint === `https://${account}.blob.${publicSuffix}` ? undefined : endpoint;
 }
 
-function validatedOrigin(endpointSetting: Setting, account: string): string {
+function validatedOrigin(endpointSetting: NamedValue, account: string, { sasAddress }: FoundAzureCredentials): string {
   assertNoPlaceholders([endpointSetting]);
   const url = URL.parse(endpointSetting.value);
   const [firstSegment = '', ...otherSegments] = url?.pathname.split('/').filter((part) => part !== '') ?? [];
   // A SAS URL's path also includes the container.
-  const isSas = endpointSetting.key === 'sasaddress';
+  const isSas = sasAddress !== undefined;
   const matchesAccount = url?.hostname.startsWith(`${account}.`)
     ? isSas || firstSegment === ''
     : firstSegment === account && (isSas || otherSegments.length === 0);
@@ -65,19 +57,18 @@ function validatedOrigin(endpointSetting: Setting, account: string): string {
   );
 }
 
-function endpointOfCloud(settings: readonly Setting[], account: string): string {
+function endpointOfCloud(settings: readonly AzureSetting[], account: string): string {
   const suffixSetting =
-    findUniqueSetting(settings, azureSettingPattern('endpointsuffix')) ??
-    settings.find(({ key, value }) => key === 'domain' && value.startsWith('blob.'));
-  const [otherService] = matchingSettings(settings, /^(queue|table|file)endpoint$/);
+    findSetting(settings, 'endpointSuffix') ??
+    settings.find(({ field, value }) => field === 'gardenerDomain' && value.startsWith('blob.'));
+  const otherService = settings.find(({ field, value }) => field === 'otherEndpoint' && value !== '');
   if (suffixSetting === undefined && otherService !== undefined) {
     throw badCredentialsFailure(
       `the connection string has a ${otherService.name}, but no BlobEndpoint`,
       'use one that allows the blob service, or add --endpoint URL',
     );
   }
-  const cloudSetting =
-    findUniqueSetting(settings, /^(azure)?(cloudname)$|^azureenvironment$/) ?? findAksCloudSetting(settings);
+  const cloudSetting = findSetting(settings, 'cloud') ?? findAksCloudSetting(settings);
   const suffix =
     suffixSetting?.value.replace(/^blob\./, '') ?? suffixByCloud[cloudSetting?.value.toLowerCase() ?? 'azurecloud'];
   if (suffix === undefined || !/^[a-z0-9.-]+(:\d+)?$/i.test(suffix)) {
@@ -86,7 +77,7 @@ function endpointOfCloud(settings: readonly Setting[], account: string): string 
       'correct it, or add --endpoint URL',
     );
   }
-  const isPlainHttp = findUniqueSetting(settings, /^defaultendpointsprotocol$/)?.value.toLowerCase() === 'http';
+  const isPlainHttp = findSetting(settings, 'protocol')?.value.toLowerCase() === 'http';
   return `${isPlainHttp ? 'http' : 'https'}://${account}.blob.${suffix}`;
 }
 
@@ -94,6 +85,6 @@ function endpointOfCloud(settings: readonly Setting[], account: string): string 
  * The setting that names the Azure cloud in AKS's azure.json. Checks the value too, because Velero's Secret uses the
  * same name, `cloud`, for a whole file.
  */
-function findAksCloudSetting(settings: readonly Setting[]): Setting | undefined {
-  return settings.find(({ key, value }) => key === 'cloud' && /^Azure\w+$/.test(value));
+function findAksCloudSetting(settings: readonly AzureSetting[]): AzureSetting | undefined {
+  return settings.find(({ field, value }) => field === 'aksCloud' && /^Azure\w+$/.test(value));
 }

@@ -1,13 +1,20 @@
-/** Finds Azure credentials under the names that other tools give them: the Azure CLI and portal, Velero, Gardener, restic, rclone and AKS. */
-import { nonCommentLines, parseSettings } from '../settings/parse-settings.ts';
+/** Chooses the Azure credentials among the settings of a file, a Secret or the environment. */
+import { parse as parseConnectionString } from '@tediousjs/connection-string';
+import {
+  azureNames,
+  isAccountKey,
+  isConnectionString,
+  isSas,
+  type AzureField,
+  type AzureSetting,
+} from '../settings/names.ts';
+import { parseSecret, parseSettings, unquote } from '../settings/parse-settings.ts';
 import {
   badCredentialsFailure,
-  matchingSettings,
   chooseSection,
-  settingsFromValues,
-  findUniqueSetting,
+  findSetting,
+  type NamedValue,
   type SettingsSection,
-  type Setting,
   type SettingValues,
 } from '../settings/setting.ts';
 import type { AzureCredentials } from './azure-keys.ts';
@@ -15,22 +22,11 @@ import type { AzureCredentials } from './azure-keys.ts';
 export interface FoundAzureCredentials {
   readonly credentials: AzureCredentials;
   /** The settings that the credentials were taken from. */
-  readonly usedSettings: readonly Setting[];
-  /** All the settings in the same section, including the parts of a connection string or SAS URL. */
-  readonly settings: readonly Setting[];
-}
-
-const accountKeyPattern = /^[A-Za-z0-9+/]{86}==$/;
-const connectionStringPattern = /(^|;)\s*(AccountKey|SharedAccessSignature)=/i;
-const connectionStringStartPattern =
-  /^(DefaultEndpointsProtocol|Account(Name|Key)|[a-z]+Endpoint|EndpointSuffix|SharedAccessSignature)=.*;/i;
-
-/**
- * Matches these names alone or with one of Azure's prefixes. Other prefixes don't match, so GITHUB_CLIENT_SECRET isn't
- * mistaken for Azure's.
- */
-export function azureSettingPattern(names: string): RegExp {
-  return new RegExp(`^(azure|az|arm|aad)?(blob)?(storage)?(${names})$`);
+  readonly usedSettings: readonly AzureSetting[];
+  /** All the settings in the same section, or the parts of a connection string. */
+  readonly settings: readonly AzureSetting[];
+  /** The URL that came with a SAS, without the SAS. */
+  readonly sasAddress?: NamedValue;
 }
 
 /**
@@ -38,126 +34,85 @@ export function azureSettingPattern(names: string): RegExp {
  * @returns undefined if those variables hold no credentials.
  */
 export function azureCredentialsFromEnv(environment: SettingValues): FoundAzureCredentials | undefined {
-  return findAzureCredentials(settingsFromValues(environment).filter(({ name }) => /^AZURE_/i.test(name)));
+  return findAzureCredentials(azureNames.settingsOf(environment).filter(({ name }) => /^AZURE_/i.test(name)));
 }
 
 /**
  * Parses a file that holds settings, or just a connection string, a SAS, a SAS URL or a key.
  * @throws {Failure} `bad-credentials`
  */
-export async function azureCredentialsFromText(text: string): Promise<FoundAzureCredentials> {
-  return azureCredentialsFromSections(await parseAzureConfigSections(text));
+export function azureCredentialsFromText(text: string): FoundAzureCredentials {
+  const lines = text.split('\n').filter((line) => !/^\s*(#|;|\/\/ |$)/.test(line));
+  const value = unquote(lines.join('\n').trim());
+  const name = nameOfBareValue(value);
+  return chooseCredentials(
+    name === undefined ? parseSettings(text, azureNames) : [{ settings: azureNames.settingsOf({ [name]: value }) }],
+  );
 }
 
-export async function parseAzureConfigSections(text: string): Promise<SettingsSection[]> {
-  // Rejoin lines that end in a semicolon, because Microsoft's documentation splits connection strings that way.
-  const content = nonCommentLines(text).join('\n').replace(/;\n/g, ';');
-  // Fall back to the raw text, because a key that begins with // looks like a comment.
-  const bareValue = (content || text.trim()).replace(/^(["'])(.*)\1$/, '$2');
-  const name = bareValue.includes('\n') ? undefined : inferSettingName(bareValue);
-  return name === undefined ? await parseSettings(text) : [{ settings: settingsFromValues({ [name]: bareValue }) }];
+/** @throws {Failure} `bad-credentials` */
+export function azureCredentialsFromSecret(data: SettingValues): FoundAzureCredentials {
+  const sections = parseSecret(data, azureNames);
+  // A connection string also parses as a NAME=VALUE line, so look into files only if the Secret's own values won't do.
+  return findAzureCredentials(sections[0]?.settings ?? []) ?? chooseCredentials(sections);
 }
 
-/** @throws {Failure} `bad-credentials` unless exactly one section has credentials. */
-export function azureCredentialsFromSections(sections: readonly SettingsSection[]): FoundAzureCredentials {
-  const usableSections = sections.filter(({ settings }) => findAzureCredentials(settings) !== undefined);
-  const section =
-    usableSections.find(({ name }) => name === undefined) ??
-    chooseSection(usableSections, 'copy the right one to a file of its own');
+export function noAzureCredentialsFailure(): Error {
+  return badCredentialsFailure(
+    'it has no Azure credentials in a known format, such as AZURE_STORAGE_KEY=...',
+    'use that line, a connection string, AZURE_STORAGE_SAS_TOKEN, or AZURE_TENANT_ID, AZURE_CLIENT_ID and AZURE_CLIENT_SECRET',
+  );
+}
+
+function nameOfBareValue(value: string): string | undefined {
+  if (isConnectionString(value)) return 'connection string';
+  if (isAccountKey(value)) return 'account key';
+  return isSas(value) && !value.includes('\n') ? 'SAS' : undefined;
+}
+
+function chooseCredentials(sections: readonly SettingsSection<AzureField>[]): FoundAzureCredentials {
+  const logins = sections.filter(({ settings }) => findAzureCredentials(settings) !== undefined);
+  const section = chooseSection(logins, 'copy the right one to a file of its own');
   const credentials = section && findAzureCredentials(section.settings);
   if (credentials !== undefined) return credentials;
   throw noAzureCredentialsFailure();
 }
 
-export function noAzureCredentialsFailure(): Error {
-  return badCredentialsFailure(
-    'Azure needs a connection string, AZURE_STORAGE_KEY, AZURE_STORAGE_SAS_TOKEN, or AZURE_TENANT_ID, AZURE_CLIENT_ID and AZURE_CLIENT_SECRET',
-  );
-}
-
-function inferSettingName(value: string): string | undefined {
-  if (connectionStringStartPattern.test(value)) return 'connection string';
-  if (accountKeyPattern.test(value)) return 'account key';
-  return isSas(value) ? 'SAS' : undefined;
-}
-
-function isSas(value: string): boolean {
-  return (
-    /^(https?:\/\/[^?\s]+\?|\??[a-z]{2,5}=)/.test(value) &&
-    /(^|[?&])sig=/.test(value) &&
-    !/=\??[a-z]+=/.test(value.split('&')[0] ?? '')
-  );
-}
-
-function findAzureCredentials(rawSettings: readonly Setting[]): FoundAzureCredentials | undefined {
-  const settings = expandConnectionString(rawSettings.map(stripParentNames));
-  const accountKeySetting =
-    findUniqueSetting(settings, azureSettingPattern('(account|storage)(access)?key|storagekey1')) ??
-    // Accept a setting with a less specific name only if its value looks like an account key.
-    settings.find(({ key, value }) => /(key|^value)$/.test(key) && accountKeyPattern.test(value));
-  if (accountKeySetting !== undefined) {
-    return {
-      credentials: { kind: 'azure', accountKey: accountKeySetting.value },
-      usedSettings: [accountKeySetting],
-      settings,
-    };
+function findAzureCredentials(allSettings: readonly AzureSetting[]): FoundAzureCredentials | undefined {
+  const settings = connectionStringSettings(allSettings) ?? allSettings;
+  const key = findSetting(settings, 'accountKey') ?? findSetting(settings, 'likelyAccountKey');
+  if (key !== undefined) {
+    return { credentials: { kind: 'azure', accountKey: key.value }, usedSettings: [key], settings };
   }
-  const sasSetting =
-    findUniqueSetting(settings, azureSettingPattern('(account)?sas(token|url)?|sharedaccesssignature')) ??
-    findUniqueSetting(
-      settings.filter(({ value }) => isSas(value)),
-      /./,
+  const sas = findSetting(settings, 'sas') ?? findSetting(settings, 'likelySas');
+  if (sas !== undefined) {
+    const [, url, sasToken = ''] = /^(?:(https?:[^?]*)?\?)?(.*)$/s.exec(sas.value) ?? [];
+    const address = url === undefined ? {} : { sasAddress: { name: 'SAS address', value: url } };
+    return { credentials: { kind: 'azure', sasToken }, usedSettings: [sas], settings, ...address };
+  }
+  const [tenant, appId] = [findSetting(settings, 'tenant'), findSetting(settings, 'appId')];
+  const client = appId ?? findSetting(settings, 'clientId');
+  const secret = findSetting(settings, 'clientSecret') ?? (appId && findSetting(settings, 'appPassword'));
+  if (tenant === undefined || client === undefined || secret === undefined) return undefined;
+  const application = { tenantId: tenant.value, clientId: client.value, clientSecret: secret.value };
+  return { credentials: { kind: 'azure', application }, usedSettings: [tenant, client, secret], settings };
+}
+
+/** The parts of the connection string, if there is one. It is self-contained, so the other settings don't count. */
+function connectionStringSettings(settings: readonly AzureSetting[]): AzureSetting[] | undefined {
+  // Go by the value alone, because the string may be under a name such as AZURE_STORAGE_KEY.
+  const candidates = settings.filter(({ value }) => isConnectionString(value));
+  const setting = findSetting(
+    candidates.map((candidate) => ({ ...candidate, field: 'connectionString' })),
+    'connectionString',
+  );
+  if (setting === undefined) return undefined;
+  try {
+    return azureNames.settingsOf(Object.fromEntries(parseConnectionString(setting.value)));
+  } catch {
+    throw badCredentialsFailure(
+      `the value of ${setting.name} is not like AccountName=...;AccountKey=...`,
+      'copy the connection string again',
     );
-  if (sasSetting !== undefined) {
-    const [, url, sasToken = ''] = /^(?:(https?:[^?]*)?\?)?(.*)$/s.exec(sasSetting.value) ?? [];
-    const allSettings = [...settings, ...settingsFromValues({ 'SAS address': url })];
-    return { credentials: { kind: 'azure', sasToken }, usedSettings: [sasSetting], settings: allSettings };
   }
-  return findApplicationCredentials(settings);
-}
-
-/**
- * Finds an application's tenant, client ID and secret. Their names must share a prefix, or use one of Azure's prefixes.
- * `az ad sp create-for-rbac` calls them tenant, appId and password.
- */
-function findApplicationCredentials(settings: readonly Setting[]): FoundAzureCredentials | undefined {
-  const prefixes = matchingSettings(settings, /tenantid$/).map(({ key }) => key.slice(0, -'tenantid'.length));
-  const patternBuilders = [
-    azureSettingPattern,
-    ...prefixes.map((prefix) => (names: string) => new RegExp(`^${prefix}(${names})$`)),
-  ];
-  for (const patternFor of patternBuilders) {
-    const [tenant, client] = [
-      findUniqueSetting(settings, patternFor('tenant(id)?')),
-      findUniqueSetting(settings, patternFor('clientid|appid')),
-    ];
-    const secret = findUniqueSetting(settings, patternFor(client?.key === 'appid' ? 'password' : 'clientsecret'));
-    if (tenant === undefined || client === undefined || secret === undefined) continue;
-    const application = { tenantId: tenant.value, clientId: client.value, clientSecret: secret.value };
-    return { credentials: { kind: 'azure', application }, usedSettings: [tenant, client, secret], settings };
-  }
-  return undefined;
-}
-
-/**
- * Reduces a dotted name such as `config.storage_account_key` or `0.value` to its last part, which identifies the
- * setting.
- */
-function stripParentNames(setting: Setting): Setting {
-  return { ...setting, key: settingsFromValues({ [setting.name.split('.').at(-1) ?? '']: '' })[0]?.key ?? '' };
-}
-
-/**
- * If there is a connection string, returns its parts as settings. All other settings are dropped, because a connection
- * string is self-contained.
- */
-function expandConnectionString(settings: readonly Setting[]): readonly Setting[] {
-  // Exclude Cosmos DB and Service Bus connection strings, which look similar.
-  const connectionStrings = settings.filter(
-    ({ value }) => connectionStringPattern.test(value) && !/\n|(^|;)(Account)?Endpoint=/i.test(value),
-  );
-  const connectionString = findUniqueSetting(connectionStrings, /./);
-  if (connectionString === undefined) return settings;
-  const fields = connectionString.value.split(';').map((part) => /^\s*(\w+)\s*=(.*)$/.exec(part) ?? []);
-  return settingsFromValues(Object.fromEntries(fields.map(([, name = '', value = '']) => [name, value])));
 }

@@ -2,19 +2,12 @@ import { omitUndefined } from '../../../base/encoding/defined.ts';
 import { findBlobEndpointSetting, azureEndpoint } from '../azure/azure-endpoint.ts';
 import {
   azureCredentialsFromEnv,
-  azureCredentialsFromSections,
-  azureSettingPattern,
-  parseAzureConfigSections,
+  azureCredentialsFromSecret,
+  azureCredentialsFromText,
   noAzureCredentialsFailure,
   type FoundAzureCredentials,
 } from '../azure/azure-settings.ts';
-import { parseSecret } from '../settings/parse-settings.ts';
-import {
-  badCredentialsFailure,
-  assertNoComments,
-  assertNoPlaceholders,
-  findUniqueSetting,
-} from '../settings/setting.ts';
+import { badCredentialsFailure, assertNoComments, assertNoPlaceholders, findSetting } from '../settings/setting.ts';
 import {
   importedOptionNotes,
   describeCredentialSource,
@@ -27,12 +20,9 @@ interface Container {
   readonly bucket: string;
 }
 
-export async function readAzureStoreCredentials(
-  container: Container,
-  inputs: CredentialInputs,
-): Promise<ParsedCredentials> {
+export function readAzureStoreCredentials(container: Container, inputs: CredentialInputs): ParsedCredentials {
   const { source, flagOptions } = inputs;
-  const foundCredentials = await findCredentials(inputs);
+  const foundCredentials = findCredentials(inputs);
   const { credentials, usedSettings } = foundCredentials;
   assertNoPlaceholders(usedSettings);
   assertNoComments(usedSettings);
@@ -70,9 +60,9 @@ export async function readAzureStoreCredentials(
   };
 }
 
-async function findCredentials({ source, environment }: CredentialInputs): Promise<FoundAzureCredentials> {
-  if (source.kind === 'file') return azureCredentialsFromSections(await parseAzureConfigSections(source.text));
-  if (source.kind === 'secret') return azureCredentialsFromSections(await parseSecret(source.data));
+function findCredentials({ source, environment }: CredentialInputs): FoundAzureCredentials {
+  if (source.kind === 'file') return azureCredentialsFromText(source.text);
+  if (source.kind === 'secret') return azureCredentialsFromSecret(source.data);
   const foundCredentials = azureCredentialsFromEnv(environment);
   if (foundCredentials === undefined) throw noAzureCredentialsFailure();
   return foundCredentials;
@@ -82,16 +72,19 @@ async function findCredentials({ source, environment }: CredentialInputs): Promi
  * Checks that the credentials match the store's URL. A key or SAS is valid for one account, and often one container. An
  * application's credentials may be valid for any account.
  */
-function assertMatchesStoreUrl({ credentials, settings }: FoundAzureCredentials, { account, bucket }: Container): void {
+function assertMatchesStoreUrl(
+  { credentials, settings, sasAddress }: FoundAzureCredentials,
+  { account, bucket }: Container,
+): void {
   if (credentials.application !== undefined) return;
-  const accountSetting = findUniqueSetting(settings, azureSettingPattern('account(name)?'));
+  const accountSetting = findSetting(settings, 'account');
   if (accountSetting !== undefined && accountSetting.value !== account) {
     throw badCredentialsFailure(
       `${accountSetting.name} is not ${account}, the account in the store's URL`,
       'correct one of them',
     );
   }
-  const url = URL.parse(findUniqueSetting(settings, /^sasaddress$/)?.value ?? '');
+  const url = URL.parse(sasAddress?.value ?? '');
   const folders = url?.pathname.split('/').filter((part) => part !== '') ?? [];
   const container = folders[url?.hostname.startsWith(`${account}.`) === false && folders[0] === account ? 1 : 0];
   if (container !== undefined && container !== bucket) {

@@ -3,26 +3,20 @@ import { advise, messageOf } from '../../../base/errors/failure.ts';
 import { readTextFile } from '../../../base/files/text-file.ts';
 import { maxCredentialsFileBytes } from '../definition.ts';
 import { parseGoogleKey } from '../google/google-key.ts';
+import { googleKeyIn, googleNames } from '../settings/names.ts';
 import { parseSettings } from '../settings/parse-settings.ts';
-import {
-  badCredentialsFailure,
-  assertNoPlaceholders,
-  settingsFromValues,
-  findUniqueSetting,
-  type Setting,
-} from '../settings/setting.ts';
+import { badCredentialsFailure, assertNoPlaceholders, findSetting, type Setting } from '../settings/setting.ts';
 import type { CredentialInputs, ParsedCredentials } from './source.ts';
 
 export async function readGoogleStoreCredentials(inputs: CredentialInputs): Promise<ParsedCredentials> {
-  const keys = (await findKeyCandidates(inputs)).flatMap((setting) => {
-    // Also try decoding the value as base64, which is how CI systems store the JSON key.
-    const value = [setting.value, Buffer.from(setting.value, 'base64').toString()].find((text) => parseGoogleKey(text));
-    return value === undefined ? [] : [{ ...setting, value }];
-  });
-  const key = findUniqueSetting(keys, /./)?.value;
+  const settings = await readSettings(inputs);
+  const key = findSetting(
+    settings.map((setting) => ({ ...setting, value: googleKeyIn(setting.value) ?? '' })),
+    'key',
+  )?.value;
   if (key === undefined) {
     throw badCredentialsFailure(
-      'Google Cloud needs the JSON key of a service account',
+      'it has no complete JSON key of a service account, such as {"type": "service_account", "private_key": ...}',
       advise`create a key: $ gcloud iam service-accounts keys create FILE --iam-account ACCOUNT; for other kinds of credentials, put a file on the nodes and add --node-credentials-file`,
     );
   }
@@ -30,27 +24,27 @@ export async function readGoogleStoreCredentials(inputs: CredentialInputs): Prom
   return { credentials: { kind: 'google', key }, options: {}, notes: [] };
 }
 
-async function findKeyCandidates({ source, environment }: CredentialInputs): Promise<readonly Setting[]> {
-  if (source.kind === 'secret') return settingsFromValues(source.data);
+async function readSettings({ source, environment }: CredentialInputs): Promise<readonly Setting<'key'>[]> {
+  if (source.kind === 'secret') return googleNames.settingsOf(source.data);
   if (source.kind === 'file') {
-    const fileSettings = (await parseSettings(source.text)).flatMap(({ settings }) => settings);
-    return [...settingsFromValues({ file: source.text }), ...fileSettings];
+    const fileSettings = parseSettings(source.text, googleNames).flatMap(({ settings }) => settings);
+    return [...googleNames.settingsOf({ file: source.text }), ...fileSettings];
   }
   const path = environment['GOOGLE_APPLICATION_CREDENTIALS'] ?? '';
   if (path === '' || path.trimStart().startsWith('{')) {
-    return settingsFromValues(environment).filter(({ name }) => /^(GOOGLE|GCP|GCS|GCLOUD)_/i.test(name));
+    return googleNames.settingsOf(environment).filter(({ name }) => /^(GOOGLE|GCP|GCS|GCLOUD)_/i.test(name));
   }
   const fileText = await readTextFile(path, maxCredentialsFileBytes).catch((error: unknown) => {
     const why = messageOf(error).replace(/, \w+ '.*$/s, '');
     throw badCredentialsFailure(`cannot read the file that GOOGLE_APPLICATION_CREDENTIALS names: ${why}`);
   });
-  return settingsFromValues({ file: fileText });
+  return googleNames.settingsOf({ file: fileText });
 }
 
 function checkKey(text: string, { flagOptions }: CredentialInputs): void {
   const key = parseGoogleKey(text);
-  if (key?.type !== 'service_account') return assertNoPlaceholders(settingsFromValues({ ...key }));
-  assertNoPlaceholders(settingsFromValues({ client_email: key.client_email }));
+  if (key?.type !== 'service_account') return assertNoPlaceholders(googleNames.settingsOf({ ...key }));
+  assertNoPlaceholders([{ name: 'client_email', value: key.client_email }]);
   try {
     createPrivateKey(key.private_key);
   } catch {

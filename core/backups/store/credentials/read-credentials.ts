@@ -57,7 +57,7 @@ export async function readCredentials(
       case 's3':
         return await readS3StoreCredentials(storeUrl, inputs);
       case 'azure':
-        return await readAzureStoreCredentials(storeUrl, inputs);
+        return readAzureStoreCredentials(storeUrl, inputs);
       case 'google':
         return await readGoogleStoreCredentials(inputs);
       case 'sftp':

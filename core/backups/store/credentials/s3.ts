@@ -10,7 +10,9 @@ import {
   accessKeysFromSettings,
   needsAwsToolsFailure,
   selectS3ProfileSection,
+  withFallbackSettings,
   type S3KeySettings,
+  type S3Section,
 } from '../s3/s3-keys.ts';
 import {
   createSettingLookup,
@@ -20,17 +22,9 @@ import {
   configuredRegion,
   type SettingLookup,
 } from '../s3/s3-server.ts';
+import { s3Names, type S3Setting } from '../settings/names.ts';
 import { parseSecret, parseSettings } from '../settings/parse-settings.ts';
-import {
-  badCredentialsFailure,
-  matchingSettings,
-  assertNoComments,
-  assertNoPlaceholders,
-  findComment,
-  settingsFromValues,
-  type SettingsSection,
-  type Setting,
-} from '../settings/setting.ts';
+import { badCredentialsFailure, assertNoComments, assertNoPlaceholders, findComment } from '../settings/setting.ts';
 import { extractPemCertificates, readCaBundle } from './ca-bundle.ts';
 import {
   describeCredentialSource,
@@ -41,11 +35,12 @@ import {
 } from './source.ts';
 
 export async function readS3StoreCredentials(bucket: Bucket, inputs: CredentialInputs): Promise<ParsedCredentials> {
-  const { name, settings } = await readSettingsSection(inputs);
+  const sections = readSections(inputs);
+  const { name, settings } = await selectProfile(sections, inputs);
   const keySettings = findAccessKeySettings(settings);
   // Reject a profile that names an IAM role, because its keys are meant only for assuming that role. Environment
   // variables are different: there, Amazon's tools prefer the keys to the role.
-  const [roleSetting] = matchingSettings(settings, /^rolearn$/);
+  const roleSetting = settings.find(({ field, prefix, value }) => field === 'role' && prefix === '' && value !== '');
   if (roleSetting !== undefined) throw needsAwsToolsFailure(roleSetting);
   checkKeys(keySettings);
   const { options, notes } = await resolveS3Options({ bucket, settings, keys: keySettings }, inputs);
@@ -53,15 +48,14 @@ export async function readS3StoreCredentials(bucket: Bucket, inputs: CredentialI
   // If the secret seems to contain a comment, warn instead of failing, because MinIO and others allow any character in
   // a secret key.
   const commentProblem = findComment(keySettings.secret.value);
-  const isDefaultProfile = name === undefined || name === 'default';
+  const origin = name === undefined ? `under ${keySettings.id.name}` : `of ${name}`;
   return {
     credentials: { kind: 's3', ...accessKeysFromSettings(keySettings) },
     options,
     notes: [
-      ...(isDefaultProfile ? [] : [`From ${sourceDescription}: the keys of ${name}`]),
-      ...(inputs.source.kind === 'environment' && keySettings.prefix !== 'aws'
-        ? [`From ${sourceDescription}: ${keySettings.id.name}`]
-        : []),
+      ...(isObvious(sections, { name, id: keySettings.id }, inputs)
+        ? []
+        : [`From ${sourceDescription}: the keys ${origin}`]),
       ...notes,
     ],
     doubts: [
@@ -73,26 +67,33 @@ export async function readS3StoreCredentials(bucket: Bucket, inputs: CredentialI
   };
 }
 
-async function readSettingsSection({ source, environment }: CredentialInputs): Promise<SettingsSection> {
-  // Read only the S3 variables, because a shell may hold the keys of many services under similar names.
-  if (source.kind === 'environment') {
-    return { settings: settingsFromValues(environment).filter(({ name }) => /^(AWS|S3|MINIO)_/i.test(name)) };
-  }
-  const sections = source.kind === 'file' ? await parseSettings(source.text) : await parseSecret(source.data);
-  const section = selectS3ProfileSection(sections, environment['AWS_PROFILE']);
-  if (source.kind === 'secret' || section.name === undefined || basename(source.path) !== 'credentials') return section;
-  const configSettings = await readAwsConfigProfile(
-    environment['AWS_CONFIG_FILE'] ?? join(dirname(source.path), 'config'),
-    section,
-  );
-  return { ...section, settings: [...section.settings, ...configSettings] };
+/** Whether these are the only keys, in the place where the user expects them. Otherwise we say which ones we took. */
+function isObvious(
+  sections: readonly S3Section[],
+  { name, id }: { readonly name: string | undefined; readonly id: S3Setting },
+  { source, environment }: CredentialInputs,
+): boolean {
+  const ids = sections
+    .flatMap(({ settings }) => settings)
+    .filter(({ field, value }) => field === 'keyId' && value !== '');
+  if (ids.some(({ value }) => value !== id.value)) return false;
+  if (source.kind === 'environment') return id.prefix === 'AWS_';
+  return name === undefined || (name === 'default' && !environment['AWS_PROFILE']);
 }
 
-/**
- * Reads a profile's additional settings from the AWS `config` file. Amazon's tools keep the keys in `credentials`, and
- * the endpoint and region in `config` next to it.
- */
-async function readAwsConfigProfile(path: string, { name, settings }: SettingsSection): Promise<Setting[]> {
+function readSections({ source, environment }: CredentialInputs): S3Section[] {
+  if (source.kind === 'file') return parseSettings(source.text, s3Names);
+  if (source.kind === 'secret') return parseSecret(source.data, s3Names);
+  // Read only the S3 variables, because a shell may hold the keys of many services under similar names.
+  return [{ settings: s3Names.settingsOf(environment).filter(({ name }) => /^(AWS|S3|MINIO)_/i.test(name)) }];
+}
+
+/** Amazon's tools keep the keys in a file `credentials`, and the endpoint and region in `config` next to it. */
+async function selectProfile(sections: readonly S3Section[], inputs: CredentialInputs): Promise<S3Section> {
+  const { source, environment } = inputs;
+  const section = selectS3ProfileSection(sections, environment['AWS_PROFILE'] || undefined);
+  if (source.kind !== 'file' || section.name === undefined || basename(source.path) !== 'credentials') return section;
+  const path = environment['AWS_CONFIG_FILE'] ?? join(dirname(source.path), 'config');
   const text = await readTextFile(path, 16 * maxCredentialsFileBytes).catch((error: unknown) => {
     if (systemErrorCode(error) === 'ENOENT' || systemErrorCode(error) === 'EISDIR') return '';
     throw badCredentialsFailure(
@@ -100,8 +101,8 @@ async function readAwsConfigProfile(path: string, { name, settings }: SettingsSe
       'copy the profile to a file of its own',
     );
   });
-  const profile = (await parseSettings(text)).find((section) => section.name === name);
-  return profile?.settings.filter(({ key }) => !settings.some((setting) => setting.key === key)) ?? [];
+  const profile = parseSettings(text, s3Names).find(({ name }) => name === section.name);
+  return withFallbackSettings(section, profile?.settings ?? []);
 }
 
 /**
@@ -136,7 +137,7 @@ interface Bucket {
 
 interface S3Profile {
   readonly bucket: Bucket;
-  readonly settings: readonly Setting[];
+  readonly settings: readonly S3Setting[];
   readonly keys: S3KeySettings;
 }
 
@@ -157,7 +158,7 @@ async function resolveS3Options(
     region: unlessOverridden(flagOptions.region, () => configuredRegion(lookup, flagOptions.endpoint ?? endpoint)),
     caBundle: await unlessOverridden(flagOptions.caBundle, () => configuredCaBundle(lookup, source)),
     pathStyle: unlessOverridden(flagOptions.pathStyle, () => configuredPathStyle(lookup)),
-    storageClass: unlessOverridden(flagOptions.storageClass, () => lookup('storageclass')?.value),
+    storageClass: unlessOverridden(flagOptions.storageClass, () => lookup('storageClass')?.value),
     serverSideEncryption: unlessOverridden(flagOptions.serverSideEncryption, () => configuredEncryption(lookup)),
   });
   const [issue] = v.safeParse(storeOptions, options).issues ?? [];
@@ -170,7 +171,7 @@ async function resolveS3Options(
 
 /** Accepts PEM, base64-encoded PEM (as Rancher stores it), or a file name. */
 async function configuredCaBundle(lookup: SettingLookup, source: CredentialSource): Promise<string | undefined> {
-  const setting = lookup('endpointca|cacert|awscert|cabundle|cacertsfile|cafile');
+  const setting = lookup('caBundle');
   if (setting === undefined) return undefined;
   const { name, value } = setting;
   const pem = [value, Buffer.from(value, 'base64').toString()].find((text) => text.includes('-----BEGIN '));
@@ -191,19 +192,19 @@ async function configuredCaBundle(lookup: SettingLookup, source: CredentialSourc
 }
 
 function configuredPathStyle(lookup: SettingLookup): boolean | undefined {
-  const pathStyleSetting = lookup('(s3)?(force|use)?pathstyle');
+  const pathStyleSetting = lookup('pathStyle');
   if (pathStyleSetting !== undefined) return isSettingTrue(pathStyleSetting);
-  const style = lookup('addressingstyle|bucketlookup(type)?')?.value.toLowerCase();
+  const style = lookup('addressingStyle')?.value.toLowerCase();
   if (style === 'path') return true;
-  return /^(virtual|dns|virtual-hosted)$/.test(style ?? '') || isSettingTrue(lookup('virtualhostedstyle'))
+  return /^(virtual|dns|virtual-hosted)$/.test(style ?? '') || isSettingTrue(lookup('virtualHostedStyle'))
     ? false
     : undefined;
 }
 
 function configuredEncryption(lookup: SettingLookup): string | undefined {
-  const kmsKeySetting = lookup('(sse)?kmskey(id)?');
+  const kmsKeySetting = lookup('kmsKey');
   if (kmsKeySetting !== undefined) return `aws:kms:${kmsKeySetting.value}`;
-  const encryptionSetting = lookup('serversideencryption|sse');
+  const encryptionSetting = lookup('encryption');
   // s3cmd writes True or False instead of an algorithm.
   if (isSettingTrue(encryptionSetting)) return 'AES256';
   return /^(false|no|off|0)$/i.test(encryptionSetting?.value ?? '') ? undefined : encryptionSetting?.value;
@@ -216,7 +217,7 @@ function unusedSettingNotes(
   { source, flagOptions, environment }: CredentialInputs,
 ): string[] {
   const notes: string[] = [];
-  const warn = (setting: Pick<Setting, 'name'> | undefined, why: string) => {
+  const warn = (setting: S3Setting | undefined, why: string) => {
     if (setting !== undefined) {
       notes.push(`${setting.name} in ${describeCredentialSource(source)} is not used: ${why}`);
     }
@@ -231,23 +232,25 @@ function unusedSettingNotes(
   }
   if (flagOptions.endpoint === undefined && endpointSetting === undefined) {
     const advice = 'without an endpoint the store is at Amazon; for another server add --endpoint URL';
-    for (const urlSetting of matchingSettings(settings, /(endpoints?|url|host|server|repository)$/)) {
-      warn(urlSetting, advice);
+    for (const setting of settings) {
+      if (setting.value !== '' && /(endpoints?|url|host|server|repository)$/i.test(setting.name)) warn(setting, advice);
     }
-    const emptyEndpoint = settings.find(({ key, value }) => value === '' && /endpoint(s|url|urls3)?$/.test(key));
+    const emptyEndpoint = settings.find(
+      ({ field, value }) => value === '' && (field === 'endpoint' || field === 's3Endpoint'),
+    );
     if (emptyEndpoint !== undefined) {
       notes.push(`${emptyEndpoint.name} in ${describeCredentialSource(source)} is empty: ${advice}`);
     }
     const variable = ['AWS_ENDPOINT_URL_S3', 'AWS_ENDPOINT_URL'].find((name) => environment[name]);
     if (variable !== undefined) notes.push(`The nodes do not get ${variable} from this shell: ${advice}`);
   }
-  const skipVerifySetting = lookup('skipsslverify|insecureskipverify|nocheckcertificate|noverifyssl');
+  const skipVerifySetting = lookup('skipsVerification');
   if (isSettingTrue(skipVerifySetting)) {
     warn(skipVerifySetting, "the server's certificate is always checked; add --ca-bundle FILE");
   }
-  warn(lookup('proxy|proxyhost'), 'the agents take their proxy from HTTPS_PROXY');
-  warn(lookup('ssecustomerkey(base64)?'), 'encrypt with --encrypt-to instead');
-  const [bucketSetting, folderSetting] = [lookup('bucket|bucketname'), lookup('folder')];
+  warn(lookup('proxy'), 'the agents take their proxy from HTTPS_PROXY');
+  warn(lookup('customerKey'), 'encrypt with --encrypt-to instead');
+  const [bucketSetting, folderSetting] = [lookup('bucket'), lookup('folder')];
   if (bucketSetting?.value !== bucket.bucket) warn(bucketSetting, "the bucket comes from the store's URL");
   if (folderSetting?.value.replace(/^\/|\/?$/g, '') !== bucket.prefix.slice(0, -1)) {
     warn(folderSetting, "the prefix comes from the store's URL");

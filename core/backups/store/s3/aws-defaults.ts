@@ -1,10 +1,9 @@
-import { readFile } from 'node:fs/promises';
-import { join } from 'node:path';
 import { S3Client, type S3ClientConfig } from '@aws-sdk/client-s3';
-import { externalDataInterceptor, getHomeDir } from '@smithy/core/config';
+import { getProfileName, loadSharedConfigFiles } from '@smithy/core/config';
 import { wrongUsageFailure, type Failure } from '../../../base/errors/failure.ts';
 import { endpointProblem, redactedEndpoint } from '../endpoint.ts';
-import type { S3AccessKeys } from './s3-keys.ts';
+import { s3Names } from '../settings/names.ts';
+import { accessKeysFromSettings, findAccessKeySettings, type S3AccessKeys } from './s3-keys.ts';
 
 /**
  * The endpoint and region that Amazon's tools would use here: AWS_ENDPOINT_URL_S3 and AWS_REGION, or the AWS_PROFILE
@@ -53,16 +52,20 @@ export async function loadDefaultAwsCredentials(): Promise<S3AccessKeys | undefi
   }
 }
 
-/** Asks the SDK for credentials. Amazon's CLI ignores the case of the names in the credentials file, but the SDK doesn't. */
+/**
+ * Asks the SDK for credentials. Amazon's CLI also accepts AWS_ACCESS_KEY_ID in a profile. The SDK would skip that
+ * profile, and go on to other credentials, such as the machine's role.
+ */
 export async function findAwsCredentials(
   config: S3ClientConfig,
 ): Promise<S3AccessKeys & { readonly expiration?: Date | undefined }> {
-  const path = process.env['AWS_SHARED_CREDENTIALS_FILE'] || '~/.aws/credentials';
-  const file = path.startsWith('~/') ? join(getHomeDir(), path.slice(2)) : path;
-  const text = await readFile(file, 'utf8').catch(() => '');
-  externalDataInterceptor.interceptFile(
-    file,
-    text.replace(/^[ \t]*\w+(?=[ \t]*=)/gm, (name) => name.toLowerCase()),
-  );
+  const { credentialsFile } = await loadSharedConfigFiles({ ignoreCache: true });
+  const profile = credentialsFile[getProfileName({})] ?? {};
+  const settings = s3Names.settingsOf(profile).filter(({ prefix }) => prefix === 'AWS_');
+  const usesProfile = Boolean(process.env['AWS_PROFILE']) || !process.env['AWS_ACCESS_KEY_ID'];
+  const hasOtherCase = settings.some(({ name, field }) => field === 'secretKey' && name !== name.toLowerCase());
+  if (usesProfile && hasOtherCase && profile['role_arn'] === undefined) {
+    return accessKeysFromSettings(findAccessKeySettings(settings));
+  }
   return await new S3Client(config).config.credentials();
 }

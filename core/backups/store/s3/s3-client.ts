@@ -12,8 +12,9 @@ import type { StoreConnectionConfig, StoreOptions } from '../definition.ts';
 import type { StoreAddress } from '../connection-failure.ts';
 import type { StoreUrl } from '../parse-store-url.ts';
 import { resolveUnderHostRoot } from '../host-root.ts';
+import { s3Names, type S3Setting } from '../settings/names.ts';
 import { parseSettings } from '../settings/parse-settings.ts';
-import { findComment, type Setting } from '../settings/setting.ts';
+import { findComment } from '../settings/setting.ts';
 import { credentialsMissingFailure } from '../store-failure.ts';
 import {
   endpointHostAndPort,
@@ -258,7 +259,7 @@ async function readS3Credentials(
     case 'node-file': {
       const { path } = credentials;
       const readSettings = async () =>
-        selectS3ProfileSection(await parseSettings(await readCredentialsFile(path, { url, hostRoot }))).settings;
+        selectS3ProfileSection(parseSettings(await readCredentialsFile(path, { url, hostRoot }), s3Names)).settings;
       return await withCredentialsFileErrors({ path, url }, async () => {
         const settings = await readSettings();
         const identityProvider = webIdentityProvider(settings, hostRoot);
@@ -292,7 +293,7 @@ const silentLogger = { debug: ignoreLog, info: ignoreLog, warn: ignoreLog, error
  * keys expire, the token is reread and exchanged at Amazon, or at the file's `endpoint_url`.
  * @returns undefined if the file names no such role.
  */
-function webIdentityProvider(settings: readonly Setting[], hostRoot: string): S3CredentialsProvider | undefined {
+function webIdentityProvider(settings: readonly S3Setting[], hostRoot: string): S3CredentialsProvider | undefined {
   const {
     role_arn: roleArn,
     web_identity_token_file: tokenFile,

@@ -1,12 +1,6 @@
-/** Finds S3 keys under the names that other tools give them: AWS, rclone, s3cmd, k3s, Velero, Gardener, MinIO and others. */
-import {
-  badCredentialsFailure,
-  matchingSettings,
-  chooseSection,
-  findUniqueSetting,
-  type SettingsSection,
-  type Setting,
-} from '../settings/setting.ts';
+/** Chooses the S3 keys among the settings of a file, a Secret or the environment. */
+import type { S3Field, S3Setting } from '../settings/names.ts';
+import { badCredentialsFailure, chooseSection, findSetting, type SettingsSection } from '../settings/setting.ts';
 
 export interface S3AccessKeys {
   readonly accessKeyId: string;
@@ -16,98 +10,93 @@ export interface S3AccessKeys {
 
 /** The settings that hold one set of keys. */
 export interface S3KeySettings {
-  /** The prefix that these settings share: `aws`, `etcds3`, or empty. */
-  readonly prefix: string;
-  readonly id: Setting;
-  readonly secret: Setting;
-  readonly token: Setting | undefined;
+  readonly id: S3Setting;
+  readonly secret: S3Setting;
+  readonly token: S3Setting | undefined;
 }
 
-const secretNames = 'secretaccesskey|accesssecretkey|secretkey|accesskeysecret|rootpassword';
-const idNames = 'accesskeyid|accesskey|rootuser';
-const keyNamePattern = new RegExp(`^(.*?)(${secretNames}|${idNames})$`);
-/** Ways to sign in that need Amazon's tools on the machine. */
-const indirectLoginPattern = /^(aws)?(rolearn|credentialprocess|ssosession|ssostarturl|loginsession)$/;
+export type S3Section = SettingsSection<S3Field>;
+
+/** Whether a setting is named like a key ID or a secret key. Its value may be empty. */
+export function isKeySetting({ field }: S3Setting): boolean {
+  return field === 'keyId' || field === 'secretKey';
+}
+
+/** Whether a setting is a way to sign in that needs Amazon's tools on the machine. */
+function isIndirectLogin({ field }: S3Setting): boolean {
+  return field === 'role' || field === 'toolLogin';
+}
+
+/** Whether a section is an S3 remote of rclone, or else has keys or another way to sign in. */
+function hasS3Login({ name, settings }: S3Section): boolean {
+  if (name === undefined) return settings.some(isKeySetting);
+  const type = settings.find(({ field, prefix }) => field === 'remoteType' && prefix === '')?.value.toLowerCase();
+  return type === undefined
+    ? settings.some((setting) => isKeySetting(setting) || isIndirectLogin(setting))
+    : type === 's3';
+}
 
 /**
  * The profile or remote to use: the requested one, else `default`, else the only one with credentials.
- * @throws {Failure} `bad-credentials` if there is still more than one candidate.
+ * @throws {Failure} `bad-credentials` if that leaves a choice, or if there are several and none is the requested one.
  */
-export function selectS3ProfileSection(sections: readonly SettingsSection[], profile?: string): SettingsSection {
-  const profileSections = sections.filter(
-    ({ name, settings }) => profile !== undefined && name === profile && settings.length > 0,
-  );
-  const requestedSection =
-    profileSections.find(({ settings }) => findCredentialPrefixes(settings).length > 0) ?? profileSections[0];
-  const usableSections = sections.filter(({ settings }) => {
-    // Skip rclone remotes whose `type` isn't s3. Ignore `type: Opaque`, which comes from a Secret in a file with
-    // several manifests.
-    const type = settings.find(({ name, value }) => name === 'type' && value !== 'Opaque')?.value;
-    return (
-      type === 's3' ||
-      ((type?.toLowerCase() ?? 's3') === 's3' &&
-        settings.some(({ key }) => keyNamePattern.test(key) || indirectLoginPattern.test(key)))
-    );
-  });
-  const unnamedSection = sections.find(
-    ({ name, settings }) => name === undefined && findCredentialPrefixes(settings).length > 0,
-  );
+export function selectS3ProfileSection(sections: readonly S3Section[], profile?: string): S3Section {
+  const logins = sections.filter(hasS3Login);
+  const requested = sections.filter(({ name }) => name !== undefined && name === profile);
   const advice = 'choose one with AWS_PROFILE=NAME before the command, or copy it to a file of its own';
-  const section = requestedSection ?? unnamedSection ?? chooseSection(usableSections, advice);
+  // With a single login, AWS_PROFILE is probably meant for another file, such as the one that kubectl logs in with.
+  if (profile !== undefined && requested.length === 0 && logins.length > 1 && logins[0]?.name !== undefined) {
+    const names = logins.map(({ name }) => name).join(', ');
+    throw badCredentialsFailure(`it has no profile ${profile} (AWS_PROFILE), only ${names}`, advice);
+  }
+  const section =
+    chooseSection(requested.length === 0 ? logins : requested.filter(hasS3Login), advice) ??
+    requested[0] ??
+    sections[0];
   return section === undefined ? { settings: [] } : withProfileConfig(section, sections, profile);
 }
 
 /**
- * Adds a profile's settings from other sections with the same name. A Secret may hold both of Amazon's files:
- * `credentials` with the keys, and `config` with the endpoint and region. Sections that have their own keys belong to
- * another login, and are skipped.
+ * Adds a profile's settings from other sections with the same name. Amazon's tools have two files: `credentials` with
+ * the keys, and `config` with the endpoint and region. Sections that have their own keys belong to another login, and
+ * are skipped.
  */
-function withProfileConfig(
-  section: SettingsSection,
-  sections: readonly SettingsSection[],
-  profile = 'default',
-): SettingsSection {
+function withProfileConfig(section: S3Section, sections: readonly S3Section[], profile = 'default'): S3Section {
   const extraSettings = sections
     .filter(({ name }) => name === (section.name ?? profile))
     .map(({ settings }) => settings.filter((setting) => !section.settings.includes(setting)))
-    .filter((settings) => findCredentialPrefixes(settings).length === 0)
-    .flat()
-    .filter(({ key }) => !section.settings.some((setting) => setting.key === key));
-  return { ...section, settings: [...section.settings, ...extraSettings] };
+    .filter((settings) => !settings.some(isKeySetting));
+  return withFallbackSettings(section, extraSettings.flat());
+}
+
+/** Adds the settings that the section doesn't have yet. */
+export function withFallbackSettings(section: S3Section, fallbacks: readonly S3Setting[]): S3Section {
+  const isNew = ({ name }: S3Setting) => !section.settings.some((setting) => setting.name === name);
+  return { ...section, settings: [...section.settings, ...fallbacks.filter(isNew)] };
 }
 
 /**
- * The prefixes of all settings that are named like an access key ID or secret key, including settings with an empty
- * value.
- */
-export function findCredentialPrefixes(settings: readonly Setting[]): string[] {
-  return [...new Set(settings.flatMap(({ key }) => keyNamePattern.exec(key)?.[1] ?? []))];
-}
-
-/**
- * Finds a key ID and a secret that share a prefix. If there are several pairs, uses the AWS or unprefixed one.
+ * Finds a key ID and a secret that share a prefix. Like Amazon's tools, prefers AWS_ACCESS_KEY_ID to other names.
  * @throws {Failure} `bad-credentials` if there is no pair, half a pair, or no way to choose.
  */
-export function findAccessKeySettings(settings: readonly Setting[]): S3KeySettings {
-  const prefixes = findCredentialPrefixes(settings);
-  const findKeySetting = (prefix: string, names: string) =>
-    findUniqueSetting(settings, new RegExp(`^${prefix}(${names})$`));
-  const completePrefixes = prefixes.filter(
-    (prefix) => findKeySetting(prefix, idNames) && findKeySetting(prefix, secretNames),
-  );
-  const preferredPrefix = ['aws', ''].find(
-    (prefix) => findKeySetting(prefix, idNames) ?? findKeySetting(prefix, secretNames),
-  );
+export function findAccessKeySettings(settings: readonly S3Setting[]): S3KeySettings {
+  const find = (prefix: string, field: S3Field) =>
+    findSetting(
+      settings.filter((setting) => setting.prefix === prefix),
+      field,
+    );
+  const prefixes = [...new Set(settings.filter(isKeySetting).map(({ prefix }) => prefix))];
+  const completePrefixes = prefixes.filter((prefix) => find(prefix, 'keyId') && find(prefix, 'secretKey'));
+  const preferredPrefix = ['AWS_', ''].find((prefix) => find(prefix, 'keyId') ?? find(prefix, 'secretKey'));
   if (preferredPrefix === undefined && completePrefixes.length > 1) {
-    const names = completePrefixes.map((prefix) => findKeySetting(prefix, idNames)?.name).join(', ');
+    const names = completePrefixes.map((prefix) => find(prefix, 'keyId')?.name).join(', ');
     throw badCredentialsFailure(`there are several sets of keys: ${names}`, 'keep only the one for this store');
   }
   const prefix = preferredPrefix ?? completePrefixes[0] ?? prefixes[0] ?? '';
-  const [id, secret] = [findKeySetting(prefix, idNames), findKeySetting(prefix, secretNames)];
+  const [id, secret] = [find(prefix, 'keyId'), find(prefix, 'secretKey')];
   if (id === undefined || secret === undefined) throw incompleteKeysFailure(settings, prefix, id ?? secret);
-  // s3cmd calls the session token access_token.
-  const token = findKeySetting(prefix, `sessiontoken|securitytoken${id.name === 'access_key' ? '|accesstoken' : ''}`);
-  return { prefix, id, secret, token };
+  const token = find(prefix, 'sessionToken') ?? (id.name === 'access_key' ? find(prefix, 's3cmdToken') : undefined);
+  return { id, secret, token };
 }
 
 export function accessKeysFromSettings({ id, secret, token }: S3KeySettings): S3AccessKeys {
@@ -119,11 +108,13 @@ export function accessKeysFromSettings({ id, secret, token }: S3KeySettings): S3
 }
 
 function incompleteKeysFailure(
-  settings: readonly Setting[],
+  settings: readonly S3Setting[],
   prefix: string,
-  presentSetting: Setting | undefined,
+  presentSetting: S3Setting | undefined,
 ): Error {
-  const emptySetting = settings.find(({ key, value }) => value === '' && keyNamePattern.exec(key)?.[1] === prefix);
+  const emptySetting = settings.find(
+    (setting) => isKeySetting(setting) && setting.prefix === prefix && setting.value === '',
+  );
   if (emptySetting !== undefined) return badCredentialsFailure(`${emptySetting.name} is empty`, 'fill in its value');
   if (presentSetting !== undefined) {
     return badCredentialsFailure(
@@ -131,13 +122,15 @@ function incompleteKeysFailure(
       'add the other half, as in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY',
     );
   }
-  const [indirectLoginSetting] = matchingSettings(settings, indirectLoginPattern);
-  return indirectLoginSetting === undefined
-    ? badCredentialsFailure('S3 needs AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or the same in lower case')
-    : needsAwsToolsFailure(indirectLoginSetting);
+  const indirectLoginSetting = settings.find((setting) => isIndirectLogin(setting) && setting.value !== '');
+  if (indirectLoginSetting !== undefined) return needsAwsToolsFailure(indirectLoginSetting);
+  return badCredentialsFailure(
+    'it has no S3 keys in a known format, such as AWS_ACCESS_KEY_ID=... and AWS_SECRET_ACCESS_KEY=...',
+    'write these two settings, each on a line of its own',
+  );
 }
 
-export function needsAwsToolsFailure({ name }: Setting): Error {
+export function needsAwsToolsFailure({ name }: S3Setting): Error {
   return badCredentialsFailure(
     `it signs in through ${name}, which the nodes cannot do`,
     'give the nodes keys of their own, or a role with a web identity token in a file that --node-credentials-file names',

@@ -1,51 +1,42 @@
 /** Finds the endpoint configured alongside S3 keys. Ignoring it would send the keys and the backups to Amazon. */
 import { endpointProblem, redactedEndpoint } from '../endpoint.ts';
-import {
-  badCredentialsFailure,
-  matchingSettings,
-  assertNoPlaceholders,
-  findUniqueSetting,
-  type Setting,
-} from '../settings/setting.ts';
-import { findCredentialPrefixes, type S3KeySettings } from './s3-keys.ts';
+import type { S3Field, S3Setting } from '../settings/names.ts';
+import { badCredentialsFailure, assertNoPlaceholders, findSetting } from '../settings/setting.ts';
+import { isKeySetting, type S3KeySettings } from './s3-keys.ts';
+
+/** Looks up a setting that belongs with the chosen access keys. */
+export type SettingLookup = (field: S3Field) => S3Setting | undefined;
+
+/** The prefixes whose settings go with any keys, from the most specific. */
+const sharedPrefixes = ['S3_', '', 'AWS_S3_', 'AWS_', 'MINIO_'];
 
 /**
- * Looks up a setting that belongs with the chosen access keys. `names` is a regular expression for the setting's name,
- * without its prefix.
+ * Creates a lookup for the settings that belong with a set of access keys: those with the keys' prefix, or else with a
+ * shared prefix that has no keys of its own.
  */
-export type SettingLookup = (names: string) => Setting | undefined;
-
-/**
- * Creates a lookup for the settings that belong with a set of access keys. A setting belongs if it has the keys'
- * prefix, the start of that prefix, or a generic prefix such as S3_. For example, k3s's `etcd-s3-endpoint` belongs, but
- * its `datastore-endpoint` doesn't. The closest prefix wins.
- */
-export function createSettingLookup(
-  settings: readonly Setting[],
-  { prefix }: Pick<S3KeySettings, 'prefix'>,
-): SettingLookup {
-  const otherPrefixes = findCredentialPrefixes(matchingSettings(settings, /./)).filter((other) => other !== prefix);
-  const shorterPrefixes = Array.from({ length: prefix.length }, (_, cutLength) =>
-    prefix.slice(0, prefix.length - cutLength),
-  );
-  const prefixes = [`${prefix}s3`, ...shorterPrefixes, 's3', '', 'awss3', 'aws', 'minio'].filter(
-    (candidate) => !otherPrefixes.includes(candidate),
-  );
-  return (names) => {
-    const keyPattern = prefixes
-      .map((candidate) => new RegExp(`^${candidate}(${names})$`))
-      .find((pattern) => matchingSettings(settings, pattern).length > 0);
-    return keyPattern === undefined ? undefined : findUniqueSetting(settings, keyPattern);
+export function createSettingLookup(settings: readonly S3Setting[], { id }: S3KeySettings): SettingLookup {
+  const hasOtherKeys = (prefix: string) =>
+    prefix !== id.prefix &&
+    settings.some((setting) => setting.prefix === prefix && isKeySetting(setting) && setting.value !== '');
+  const groups = [`${id.prefix}S3_`, id.prefix, ...sharedPrefixes]
+    .filter((prefix) => !hasOtherKeys(prefix))
+    .map((prefix) => settings.filter((setting) => setting.prefix === prefix));
+  return (field) => {
+    for (const group of groups) {
+      const setting = findSetting(group, field);
+      if (setting !== undefined) return setting;
+    }
+    return undefined;
   };
 }
 
-export function isSettingTrue(setting: Setting | undefined): boolean {
+export function isSettingTrue(setting: S3Setting | undefined): boolean {
   return /^(true|yes|on|1)$/i.test(setting?.value ?? '');
 }
 
 /** Finds the setting that names the S3 server, without validating its value. */
-export function findS3EndpointSetting(lookup: SettingLookup): Setting | undefined {
-  return lookup('endpointurls3') ?? lookup('endpoint|endpoints|endpointurl|hostbase|s3url');
+export function findS3EndpointSetting(lookup: SettingLookup): S3Setting | undefined {
+  return lookup('s3Endpoint') ?? lookup('endpoint');
 }
 
 /**
@@ -57,9 +48,8 @@ export function configuredEndpoint(lookup: SettingLookup): string | undefined {
   const setting = findS3EndpointSetting(lookup);
   if (setting === undefined) return undefined;
   assertNoPlaceholders([setting]);
-  const httpsSetting = lookup('usehttps|usessl|secure');
-  const isPlainHttp =
-    isSettingTrue(lookup('insecure|disablessl')) || (httpsSetting !== undefined && !isSettingTrue(httpsSetting));
+  const httpsSetting = lookup('usesHttps');
+  const isPlainHttp = isSettingTrue(lookup('usesHttp')) || (httpsSetting !== undefined && !isSettingTrue(httpsSetting));
   // k3s, s3cmd and others leave out the scheme.
   const endpoint = setting.value.includes('://')
     ? setting.value
@@ -74,12 +64,12 @@ export function configuredEndpoint(lookup: SettingLookup): string | undefined {
 
 /** @throws {Failure} `bad-credentials` for an invalid region. */
 export function configuredRegion(lookup: SettingLookup, endpoint: string | undefined): string | undefined {
-  const setting = lookup('region|regionname') ?? lookup('defaultregion') ?? lookup('bucketlocation');
+  const setting = lookup('region') ?? lookup('defaultRegion') ?? lookup('bucketLocation');
   // "US" is s3cmd's default, and means that the region should be detected.
-  if (setting === undefined || (setting.key === 'bucketlocation' && setting.value === 'US')) {
+  if (setting === undefined || (setting.field === 'bucketLocation' && setting.value === 'US')) {
     return regionFromEndpoint(endpoint);
   }
-  if (setting.key === 'bucketlocation' && setting.value === 'EU') return 'eu-west-1';
+  if (setting.field === 'bucketLocation' && setting.value === 'EU') return 'eu-west-1';
   if (/^[a-zA-Z0-9-]+$/.test(setting.value)) return setting.value;
   throw badCredentialsFailure(`the value of ${setting.name} is not a region`, 'correct it, or add --region NAME');
 }

@@ -1,173 +1,202 @@
-/** Detects the format of a credentials file, and hands it to the parser for that format. */
-import { randomUUID } from 'node:crypto';
-import { parseEnv } from 'node:util';
+/** Parses credentials files and Secrets. A parser's own error would quote the text, so it is never passed on. */
 import { parse as parseCsv } from 'csv-parse/sync';
-import { parseDocument } from 'yaml';
-import { badCredentialsFailure, settingsFromValues, type SettingsSection, type SettingValues } from './setting.ts';
+import { $Errors, parse as parseIni, type IParseConfig } from 'js-ini';
+import * as v from 'valibot';
+import { parseAllDocuments } from 'yaml';
+import { Failure } from '../../../base/errors/failure.ts';
+import {
+  badCredentialsFailure,
+  type NamedValue,
+  type NameTable,
+  type SettingsSection,
+  type SettingValues,
+} from './setting.ts';
 
-const sectionHeaderPattern = /^\s*\[\s*([^\]"{\n]*?|profile\s+"[^"\n]+")\s*\]\s*(?:[#;].*)?$/;
-/** Matches the prefixes with which POSIX shells, cmd.exe and PowerShell set a variable. */
-const assignmentPrefixPattern = /^(?:export\s+|declare\s+-x\s+|set\s+|\$env:)/i;
+type Format = <Field>(text: string, names: NameTable<Field>) => SettingsSection<Field>[];
+
+/** YAML comes before INI, because a Secret's manifest may contain an INI file. */
+const formats: readonly Format[] = [jsonSections, yamlSections, iniSections, ...[',', ';', '\t'].map(csvFormat)];
 
 /**
- * Reads INI (AWS, rclone, s3cmd), JSON, YAML, NAME=VALUE lines, or the CSV file of Amazon's console.
- * @throws {Failure} `bad-credentials` for broken JSON or CSV. A parser's own message would quote the text, so it is never passed on.
+ * Reads JSON, YAML, INI, NAME=VALUE lines or CSV: the first format in which the text has a known name.
+ * @returns no sections if there is no such format.
+ * @throws {Failure} `bad-credentials` if the text has known names, but is damaged.
  */
-export async function parseSettings(text: string): Promise<SettingsSection[]> {
-  const lines = nonCommentLines(text);
-  if (/^(\{|\[\s*\{)/.test(lines.join(''))) return await sectionsOfDocument(parseJson(lines.join('\n')));
-  // Look for a Secret's manifest before INI, because its stringData may hold an INI file.
-  const isSingleSecret = /^kind:\s*["']?Secret\b/m.test(text) && !lines.slice(1, -1).includes('---');
-  const manifest = isSingleSecret ? parseYaml(text) : undefined;
-  if (manifest !== undefined) return await sectionsOfDocument(manifest);
-  if (lines.some((line) => sectionHeaderPattern.test(line))) return await parseIni(text);
-  const headerIndex = lines.findIndex((line) => /(^|[,;\t])\s*"?access ?key ?id"?\s*([,;\t]|$)/i.test(line));
-  if (headerIndex !== -1) return parseCsvSections(lines.slice(headerIndex));
-  const document = /^(---|["\w.-]+\s*:(\s|$))/.test(lines[0] ?? '') ? parseYaml(text) : undefined;
-  return document === undefined
-    ? [{ settings: settingsFromValues(parseVariables(text)) }]
-    : await sectionsOfDocument(document);
-}
-
-/** Parses the values of a Kubernetes Secret, including embedded files as used by Velero and Gardener. */
-export async function parseSecret(data: SettingValues): Promise<SettingsSection[]> {
-  const secretSettings = settingsFromValues(data);
-  const sections: SettingsSection[] = [];
-  for (const { name, value } of secretSettings) {
-    if (!/\n|^\{|^[A-Z]+(_[A-Z]+)+=./.test(value) || value.startsWith('-----BEGIN ')) continue;
-    // Ignore parse errors, because the value may only look like an embedded file, such as a password that begins with a
-    // brace.
-    for (const section of await parseSettings(value).catch(() => [])) {
-      sections.push({ name: section.name ?? name, settings: [...section.settings, ...secretSettings] });
+export function parseSettings<Field>(text: string, names: NameTable<Field>): SettingsSection<Field>[] {
+  for (const format of formats) {
+    try {
+      const sections = format(text, names);
+      if (hasKnownName(sections)) return sections;
+    } catch (error) {
+      if (error instanceof Failure) throw error;
     }
   }
-  return [{ settings: secretSettings }, ...sections];
+  return [];
 }
 
-/** The trimmed lines that are neither empty nor comments. */
-export function nonCommentLines(text: string): string[] {
-  return text
-    .split(/\r?\n/)
-    .map((line) => line.trim())
-    .filter((line) => line !== '' && !/^(#|;|\/\/)/.test(line));
-}
-
-/** Parses NAME=VALUE lines with Node's parseEnv. */
-export function parseVariables(text: string): SettingValues {
-  // Keep a quoted PEM block in one piece: its last base64 line may end in `=` and look like a variable assignment.
-  const statements = text.replace(/\r\n/g, '\n').match(/^.*=\s*(["'])-----BEGIN [^"']*\1.*|[^\n]+/gm) ?? [];
-  const lines = statements.map((line) =>
-    line
-      // Trim the line, because after `NAME= ` with a trailing space, parseEnv would take the next line as the value.
-      .trim()
-      .replace(/^set\s+"(.*)"$/i, '$1')
-      .replace(assignmentPrefixPattern, '')
-      .replace(/^([\w.-]+)\s*:(?!\/\/)/, '$1=')
-      // Quote unquoted values, because parseEnv would cut them at any #. Shells, Docker and systemd don't do that, and
-      // passwords may contain a #.
-      .replace(/^([\w.-]+)\s*=(?!\s*["'`])(.*)$/, (_all, name: string, rawValue: string) => {
-        const value = rawValue.replace(/\s[#;].*$/, '').trim();
-        const quote = ["'", '`', '"'].find((candidate) => !value.includes(candidate)) ?? '';
-        return `${name}=${quote}${value}${quote}`;
-      })
-      // Keep a command substitution recognisable: parseEnv would take its backticks for quotes.
-      .replace(/^([\w.-]+)=(`[^`']*`)$/, "$1='$2'"),
-  );
-  // Drop invalid names: they may be part of a secret, and names are displayed.
-  return Object.fromEntries(Object.entries(parseEnv(lines.join('\n'))).filter(([name]) => /^[\w.-]+$/.test(name)));
-}
-
-/**
- * Uses the AWS SDK's parser. It drops sections with a space in their name and lines before the first section, so we
- * rename the sections to numbers first.
- */
-async function parseIni(text: string): Promise<SettingsSection[]> {
-  const sectionNames = ['default'];
-  const lines = text.split(/\r?\n/).flatMap((line) => {
-    const name = sectionHeaderPattern.exec(line)?.[1]?.replace(/^profile\s+"?([^"]+)"?$/i, '$1');
-    if (name !== undefined) {
-      return `[${sectionNames.includes(name) ? sectionNames.indexOf(name) : sectionNames.push(name) - 1}]`;
-    }
-    const setting = line.replace(assignmentPrefixPattern, '').replace(/^(\s*[\w.-]+)\s*:/, '$1=');
-    // Write empty values as "", because the SDK would otherwise treat them as the start of a nested block and drop
-    // them. s3cmd files have many empty values. Skip service names (s3, sts), the only place where AWS really nests
-    // settings.
-    return /^\s*(?!s3|sts)[\w.-]+\s*=\s*$/.test(setting) ? `${setting}""` : setting;
-  });
-  const { externalDataInterceptor, loadSharedConfigFiles } = await import('@smithy/core/config');
-  // The SDK only reads files, so hand it the text from memory. The original may have been a pipe or a Secret.
-  const filepath = randomUUID();
-  externalDataInterceptor.interceptFile(filepath, ['[0]', ...lines].join('\n'));
-  try {
-    const { credentialsFile } = await loadSharedConfigFiles({ filepath, configFilepath: filepath });
-    const valuesOf = (name: string): SettingValues => credentialsFile[sectionNames.indexOf(name)] ?? {};
-    return sectionNames.map((name) => {
-      const values = { ...valuesOf(name), ...valuesOf(`services ${valuesOf(name)['services']}`) };
-      const settings = settingsFromValues(values).map((setting) => ({
-        ...setting,
-        value: setting.value.replace(/^(["'])(.*)\1$/, '$2'),
+/** Reads the values of a Kubernetes Secret, and the files among them, as Velero and Gardener store them. */
+export function parseSecret<Field>(data: SettingValues, names: NameTable<Field>): SettingsSection<Field>[] {
+  const ownSettings = names.settingsOf(data);
+  const fileSections = ownSettings.flatMap(({ name: key, value }) => {
+    try {
+      return parseSettings(value, names).map(({ name = key, settings }) => ({
+        name,
+        settings: [...settings, ...ownSettings],
       }));
-      return { name, settings };
-    });
-  } finally {
-    Reflect.deleteProperty(externalDataInterceptor.getFileRecord(), filepath);
-  }
+    } catch {
+      // The value may only look like a file, or belong to another program.
+      return [];
+    }
+  });
+  return [{ settings: ownSettings }, ...fileSections];
 }
 
-function parseCsvSections(lines: readonly string[]): SettingsSection[] {
-  const delimiter = /[,;\t]/.exec(lines[0] ?? '')?.[0] ?? ',';
-  const nonEmptyLines = lines.filter((line) => /[^,;\t"]/.test(line));
-  try {
-    const rows = parseCsv<Record<string, string>>(nonEmptyLines.join('\n'), { columns: true, delimiter, trim: true });
-    return rows.map((row, index) => ({
-      ...(rows.length > 1 ? { name: `row ${index + 1}` } : {}),
-      settings: settingsFromValues(row),
-    }));
-  } catch {
-    throw badCredentialsFailure('the rows of the table do not fit its header', 'use the file as it was downloaded');
-  }
+function hasKnownName(sections: readonly SettingsSection<unknown>[]): boolean {
+  return sections.some(({ settings }) => settings.some(({ field }) => field !== undefined));
 }
 
-function parseJson(text: string): unknown {
-  try {
-    return JSON.parse(text);
-  } catch {
-    throw badCredentialsFailure('it begins like JSON, but is not valid JSON', 'check that the file is complete');
-  }
+function jsonSections<Field>(text: string, names: NameTable<Field>): SettingsSection<Field>[] {
+  return documentSections(JSON.parse(text), names);
 }
 
-/**
- * Parses YAML with every value as a string, so that an access key such as 0123 isn't turned into a number.
- * @returns undefined if the text isn't YAML.
- */
-function parseYaml(text: string): unknown {
-  const document = parseDocument(text, { schema: 'failsafe', uniqueKeys: false, logLevel: 'silent' });
-  try {
-    // Don't treat text with a {{ key }} template as YAML, which would parse the template as a map and lose the value.
-    return document.errors.length > 0 || /:\s+\{\{/.test(text) ? undefined : document.toJS({ maxAliasCount: 100 });
-  } catch {
-    return undefined;
-  }
-}
-
-async function sectionsOfDocument(document: unknown): Promise<SettingsSection[]> {
-  const values = Object.fromEntries(flatten(document, []));
-  if (values['kind'] !== 'Secret') return [{ settings: settingsFromValues(values) }];
-  const decodeValuesUnder = (parent: string, encoding: BufferEncoding) =>
-    Object.entries(values)
-      .filter(([name]) => name.startsWith(parent))
-      .map(([name, value]) => [name.slice(parent.length), Buffer.from(value, encoding).toString()] as const);
-  return await parseSecret(
-    Object.fromEntries([...decodeValuesUnder('data.', 'base64'), ...decodeValuesUnder('stringData.', 'utf8')]),
+function yamlSections<Field>(text: string, names: NameTable<Field>): SettingsSection<Field>[] {
+  // The failsafe schema leaves every value a string, so that a key such as 0123 isn't turned into a number.
+  const documents = parseAllDocuments(text, { schema: 'failsafe', uniqueKeys: false, logLevel: 'silent' });
+  // YAML would take a {{ template }} for a map, and we wouldn't notice the placeholder.
+  if (documents.some(({ errors }) => errors.length > 0) || /:\s+\{\{/.test(text)) return [];
+  const relevantDocuments = documents.map((document) => documentSections(document.toJS(), names)).filter(hasKnownName);
+  if (relevantDocuments.length === 1) return relevantDocuments.flat();
+  return relevantDocuments.flatMap((sections, index) =>
+    sections.map(({ name = `document ${index + 1}`, settings }) => ({ name, settings })),
   );
+}
+
+const secretValues = v.fallback(v.record(v.string(), v.string()), {});
+const secretManifest = v.object({ kind: v.literal('Secret'), data: secretValues, stringData: secretValues });
+
+function documentSections<Field>(document: unknown, names: NameTable<Field>): SettingsSection<Field>[] {
+  const manifest = v.safeParse(secretManifest, document);
+  if (!manifest.success) return [{ settings: names.settingsOf(Object.fromEntries(flatten(document, []))) }];
+  const { data, stringData } = manifest.output;
+  const decoded = Object.entries(data).map(([key, value]) => [key, Buffer.from(value, 'base64').toString()] as const);
+  return parseSecret({ ...Object.fromEntries(decoded), ...stringData }, names);
 }
 
 const maxDepth = 10;
 
 function flatten(value: unknown, path: readonly string[]): (readonly [name: string, value: string])[] {
   if (typeof value === 'string' || typeof value === 'number' || typeof value === 'boolean') {
-    return [[path.join('.'), String(value)]];
+    return path.length === 0 ? [] : [[path.join('.'), String(value)]];
   }
   if (typeof value !== 'object' || value === null || path.length === maxDepth) return [];
   return Object.entries(value).flatMap(([name, child]) => flatten(child, [...path, name]));
+}
+
+function iniSections<Field>(text: string, names: NameTable<Field>): SettingsSection<Field>[] {
+  const { assignments, brokenHeaderLine } = readIni(text);
+  const hasHeaders = assignments.some(({ header }) => header !== '');
+  const profiles = Map.groupBy(
+    assignments,
+    ({ header }) => /^profile\s+"?([^"]+)/i.exec(header)?.[1] ?? (header || 'default'),
+  );
+  const indentedEndpoints = new Set(
+    Array.from(text.matchAll(/^[ \t]+endpoint_url[ \t]*=[ \t]*(\S*)/gm), ([, url]) => url),
+  );
+  const valuesOf = (profile: string) => profileValues(profiles.get(profile) ?? [], indentedEndpoints);
+  const sections = [...profiles.keys()].map((profile) => {
+    const values = valuesOf(profile);
+    const serviceValues = values['services'] === undefined ? {} : valuesOf(`services ${values['services']}`);
+    return { name: hasHeaders ? profile : undefined, settings: names.settingsOf({ ...values, ...serviceValues }) };
+  });
+  if (brokenHeaderLine !== undefined && hasKnownName(sections)) {
+    // The settings after that line would count as part of the profile before it.
+    throw badCredentialsFailure(`line ${brokenHeaderLine} is not a header like [NAME]`, 'correct that line');
+  }
+  return sections;
+}
+
+/**
+ * Amazon's tools indent the endpoint of a single service below a line such as `sts =`. It becomes `sts.endpoint_url`, so
+ * that it isn't mistaken for the profile's own.
+ */
+function profileValues(assignments: readonly Assignment[], indentedEndpoints: ReadonlySet<unknown>): SettingValues {
+  let service: string | undefined;
+  return Object.fromEntries(
+    assignments.map(({ header, name, value }) => {
+      if (value === '' && (/^(s3|s3api|sts)$/.test(name) || header.startsWith('services '))) service = name;
+      const isNested = service !== undefined && name === 'endpoint_url' && indentedEndpoints.has(value);
+      return [isNested ? `${service}.${name}` : name, value];
+    }),
+  );
+}
+
+/** Parses NAME=VALUE lines. */
+export function parseVariables(text: string): SettingValues {
+  return Object.fromEntries(readIni(text).assignments.map(({ name, value }) => [name, value]));
+}
+
+interface Assignment extends NamedValue {
+  /** Empty before the first header. */
+  readonly header: string;
+}
+
+/** Matches the words with which POSIX shells, cmd.exe and PowerShell set a variable. */
+const assignmentPrefixPattern = /^(?:export\s+|declare\s+-x\s+|set\s+"?|\$env:)/i;
+
+/**
+ * Parses INI, of which NAME=VALUE lines are the case without headers. The `ini` package and Node's parseEnv won't do:
+ * they cut a value at any #, which passwords may contain.
+ */
+function readIni(text: string): { readonly assignments: Assignment[]; readonly brokenHeaderLine: number | undefined } {
+  const assignments: Assignment[] = [];
+  const options: IParseConfig = {
+    comment: ['#', ';', '//'],
+    nothrow: true,
+    autoTyping: (rawValue, header, rawName) => {
+      const name = rawName.replace(assignmentPrefixPattern, '');
+      // cmd.exe puts its quotation marks around the whole assignment.
+      const value = unquote(/^set\s+"/i.test(rawName) ? `"${rawValue}` : rawValue);
+      // Drop invalid names: they may be part of a secret, and names are displayed.
+      if (/^[\w.-]+$/.test(name)) assignments.push({ header: String(header), name, value });
+    },
+    // The parser's own result has no order, and a section such as [constructor] would write to a global object.
+    keyMergeStrategy: () => undefined,
+  };
+  // Amazon's tools allow a comment after a header, but the parser would miss that header.
+  const source = text.replace(/^([ \t]*\[[^\]\n]*\])[ \t]*[#;].*$/gm, '$1');
+  // Python's parser, which the AWS CLI and s3cmd use, takes either delimiter.
+  const [result] = ['=', ':'].map((delimiter) => parseIni(source, { ...options, delimiter }));
+  return { assignments, brokenHeaderLine: result?.[$Errors]?.find(({ line }) => /^\[\w/.test(line))?.lineNumber };
+}
+
+/** A value without its quotation marks, or the comment that follows it. */
+export function unquote(value: string): string {
+  return /^(["'])(.*?)\1\s*(?:[#;].*)?$/s.exec(value)?.[2] ?? value.replace(/\s[#;].*/, '').trim();
+}
+
+/** The file of Amazon's console. A spreadsheet may have changed its delimiter, or added a title. */
+function csvFormat(delimiter: string): Format {
+  return (text, names) => {
+    const settingsOf = (header: readonly string[], row: readonly string[] = []) =>
+      names.settingsOf(Object.fromEntries(header.map((name, index) => [name, row[index]])));
+    const table = parseCsv(text, {
+      delimiter,
+      comment: '#',
+      comment_no_infix: true,
+      relax_column_count: true,
+      relax_quotes: true,
+      skip_records_with_empty_values: true,
+      trim: true,
+    });
+    const header = table.find((row) => settingsOf(row).filter(({ field }) => field !== undefined).length > 1);
+    if (header === undefined) return [];
+    const rows = table.slice(table.indexOf(header) + 1);
+    if (rows.some((row) => row.length !== header.length)) {
+      throw badCredentialsFailure('the rows of the table do not fit its header', 'use the file as it was downloaded');
+    }
+    return rows.map((row, index) => ({
+      name: rows.length > 1 ? `row ${index + 1}` : undefined,
+      settings: settingsOf(header, row),
+    }));
+  };
 }

@@ -5,41 +5,68 @@
 import type { Message } from '../../../base/errors/advice.ts';
 import { advise, wrongUsageFailure, type Failure } from '../../../base/errors/failure.ts';
 
-export interface Setting {
-  /**
-   * The name as written in the source. In nested formats it includes the parent names, as in `Credentials.AccessKeyId`.
-   */
+export interface NamedValue {
+  /** The name as written in the source. */
   readonly name: string;
-  /** The name in lower case without punctuation, so that all spellings match: `credentialsaccesskeyid`. */
-  readonly key: string;
   /** Trimmed, and possibly empty. */
   readonly value: string;
 }
 
+export interface Setting<Field> extends NamedValue {
+  /** What the table of names says that the value is. Undefined for an unknown name. */
+  readonly field: Field | undefined;
+  /** The name's prefix, as the table spells it. */
+  readonly prefix: string;
+}
+
 /** Settings that belong together: an AWS profile, an rclone remote, or a whole file that has no sections. */
-export interface SettingsSection {
-  readonly name?: string;
-  readonly settings: readonly Setting[];
+export interface SettingsSection<Field> {
+  readonly name?: string | undefined;
+  readonly settings: readonly Setting<Field>[];
 }
 
 export type SettingValues = Readonly<Record<string, string | undefined>>;
 
-export function settingsFromValues(values: SettingValues): Setting[] {
-  return Object.entries(values).map(([name, value = '']) => ({
-    name,
-    key: name.toLowerCase().replace(/[^a-z0-9]/g, ''),
-    value: value.trim(),
-  }));
+export interface NameTable<Field> {
+  readonly fields: readonly Field[];
+  readonly settingsOf: (values: SettingValues) => Setting<Field>[];
 }
 
-/** The settings that have a value, and whose key matches. */
-export function matchingSettings(settings: readonly Setting[], keyPattern: RegExp): Setting[] {
-  return settings.filter((setting) => setting.value !== '' && keyPattern.test(setting.key));
+export function defineNames<Field extends string>(table: {
+  readonly prefixes: readonly string[];
+  readonly fields: Readonly<Record<Field, readonly string[]>>;
+  /** Recognizes a value whose name isn't in the table. */
+  readonly fieldOfValue?: (value: string, name: string) => NoInfer<Field> | undefined;
+}): NameTable<Field> {
+  const normalize = (name: string) => name.toLowerCase().replace(/[^a-z0-9]/g, '');
+  const fields = Object.keys(table.fields) as Field[];
+  // If a name can be split in two ways, the earlier prefix wins.
+  const meanings = new Map(
+    table.prefixes
+      .toReversed()
+      .flatMap((prefix) =>
+        fields.flatMap((field) =>
+          table.fields[field].map((name) => [normalize(prefix + name), { field, prefix }] as const),
+        ),
+      ),
+  );
+  return {
+    fields,
+    settingsOf: (values) =>
+      Object.entries(values).map(([name, rawValue = '']) => {
+        const value = rawValue.trim();
+        const meaning = meanings.get(normalize(name)) ?? { field: table.fieldOfValue?.(value, name), prefix: '' };
+        return { name, value, ...meaning };
+      }),
+  };
 }
 
-/** The matching setting, if there is one. @throws {Failure} `bad-credentials` if several match and disagree. */
-export function findUniqueSetting(settings: readonly Setting[], keyPattern: RegExp): Setting | undefined {
-  const [firstMatch, ...otherMatches] = matchingSettings(settings, keyPattern);
+/** The setting that has a value for this field. @throws {Failure} `bad-credentials` if several disagree. */
+export function findSetting<Field>(
+  settings: readonly Setting<Field>[],
+  field: NoInfer<Field>,
+): Setting<Field> | undefined {
+  const [firstMatch, ...otherMatches] = settings.filter((setting) => setting.field === field && setting.value !== '');
   const conflictingSetting = otherMatches.find(({ value }) => value !== firstMatch?.value);
   if (firstMatch === undefined || conflictingSetting === undefined) return firstMatch;
   throw badCredentialsFailure(
@@ -49,12 +76,20 @@ export function findUniqueSetting(settings: readonly Setting[], keyPattern: RegE
 }
 
 /**
- * The section with credentials to use: `default`, or else the only one.
- * @throws {Failure} `bad-credentials` if there are several to choose from.
+ * Chooses among sections with credentials: a Secret's own values, else `default`, else the only one.
+ * @throws {Failure} `bad-credentials` if that leaves a choice.
  */
-export function chooseSection(sections: readonly SettingsSection[], advice: string): SettingsSection | undefined {
-  const defaultSection = sections.find(({ name }) => name?.toLowerCase() === 'default');
-  if (defaultSection !== undefined || sections.length < 2) return defaultSection ?? sections[0];
+export function chooseSection<Field>(
+  sections: readonly SettingsSection<Field>[],
+  advice: string,
+): SettingsSection<Field> | undefined {
+  const [section, ...rivals] =
+    [
+      sections.filter(({ name }) => name === undefined),
+      sections.filter(({ name }) => name?.toLowerCase() === 'default'),
+      sections,
+    ].find((candidates) => candidates.length > 0) ?? [];
+  if (rivals.length === 0) return section;
   throw badCredentialsFailure(
     `there are several sets of credentials: ${sections.map(({ name }) => name).join(', ')}`,
     advice,
@@ -91,7 +126,7 @@ export function findComment(value: string): string | undefined {
  * Rejects values that seem to end in a # comment. Use this only for settings whose valid values never contain a space.
  * @throws {Failure} `bad-credentials`.
  */
-export function assertNoComments(settings: readonly (Setting | undefined)[]): void {
+export function assertNoComments(settings: readonly (NamedValue | undefined)[]): void {
   for (const { name, value } of settings.filter((setting) => setting !== undefined)) {
     const why = findComment(value);
     if (why !== undefined) throw badCredentialsFailure(`the value of ${name} ${why}`, 'remove the comment');
@@ -99,7 +134,7 @@ export function assertNoComments(settings: readonly (Setting | undefined)[]): vo
 }
 
 /** @throws {Failure} `bad-credentials` for a value that a template or script was meant to fill in or unquote. */
-export function assertNoPlaceholders(settings: readonly (Setting | undefined)[]): void {
+export function assertNoPlaceholders(settings: readonly (NamedValue | undefined)[]): void {
   for (const { name, value } of settings.filter((setting) => setting !== undefined)) {
     if (/^(["']).*\1(\s+#.*)?$/.test(value)) {
       throw badCredentialsFailure(

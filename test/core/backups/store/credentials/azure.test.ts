@@ -28,6 +28,7 @@ test.each<[string, Input, object, string?]>([
     byKey,
     azurite,
   ],
+  ['a connection string in place of the key', { secret: { AZURE_STORAGE_KEY: connection } }, byKey],
   ['a connection string in JSON', JSON.stringify({ connectionString: connection }), byKey],
   ['a connection string with a SAS', `BlobEndpoint=${china}/;SharedAccessSignature=${sasToken}`, bySas, china],
   [
@@ -80,20 +81,27 @@ test.each<[string, Input, object, string?]>([
 
 const github = { AZURE_TENANT_ID: 't', GITHUB_CLIENT_ID: 'c', GITHUB_CLIENT_SECRET: secret };
 test.each<[string, Input, string]>([
-  ['a client secret without a tenant and client ID', `AZURE_CLIENT_SECRET=${secret}\n`, 'Azure needs'],
-  ["another service's key in the environment", { environment: { GCP_SERVICE_ACCOUNT_KEY: key } }, 'Azure needs'],
-  ["another service's client secret in the environment", { environment: github }, 'Azure needs'],
-  ["another service's client secret in a Secret", { secret: github }, 'Azure needs'],
-  ["another service's key in a file", `GCP_SERVICE_ACCOUNT_KEY=${secret}AA`, 'Azure needs'],
+  ['a client secret without a tenant and client ID', `AZURE_CLIENT_SECRET=${secret}\n`, 'such as AZURE_STORAGE_KEY='],
+  [
+    "another service's key in the environment",
+    { environment: { GCP_SERVICE_ACCOUNT_KEY: key } },
+    'such as AZURE_STORAGE_KEY=',
+  ],
+  ["another service's client secret in the environment", { environment: github }, 'such as AZURE_STORAGE_KEY='],
+  ["another service's client secret in a Secret", { secret: github }, 'such as AZURE_STORAGE_KEY='],
+  ["another service's key in a file", `GCP_SERVICE_ACCOUNT_KEY=${secret}AA`, 'such as AZURE_STORAGE_KEY='],
   [
     'a Cosmos DB connection string',
     `AccountEndpoint=https://acct.documents.azure.com;AccountKey=${key};`,
-    'Azure needs',
+    'such as AZURE_STORAGE_KEY=',
   ],
+  ['two connection strings', `${connection}\n${connection.replace('123456', '654321')}`, 'known format'],
+  ['two keys under unknown names', `A_KEY=${key}\nB_KEY=A${key.slice(1)}`, 'A_KEY and B_KEY disagree'],
+  ['two rclone remotes', `[a]\nkey = ${key}\n[b]\nkey = A${key.slice(1)}`, 'several sets of credentials: a, b'],
   ['an unexpanded variable', 'AZURE_STORAGE_KEY=${KEY}', 'not expanded'],
   ['a Secret with a comment after the key', { secret: { AZURE_STORAGE_KEY: `${secret} # prod` } }, 'comment'],
   ['a malformed account key', `AZURE_STORAGE_KEY=${secret}!`, 'not an account key'],
-  ['a connection string for another account', connection.replace('acct', 'another'), 'AccountName is not acct'],
+  ['a connection string for another account', connection.replace('acct', 'another'), 'accountname is not acct'],
   [
     "a BlobEndpoint that is not the account's blob service",
     `${connection};BlobEndpoint=https://backups.example`,

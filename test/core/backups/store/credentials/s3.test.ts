@@ -127,7 +127,12 @@ test.each<[string, Input, StoreOptions]>([
     { ...minio, caBundle: ca },
   ],
   ['a CA in base64', `${k3s}etcd-s3-endpoint-ca: ${base64(ca)}\n`, { caBundle: ca }],
-  ['a CA on several lines', `${variables}CA_CERT="${ca}"\n`, { caBundle: ca }],
+  [
+    "S3's endpoint, not that of another service",
+    `[default]\n${profile}services = a\n[services a]\ns3 =\n  endpoint_url = http://minio:9000\nsqs =\n  endpoint_url = http://x`,
+    minio,
+  ],
+  ['an endpoint after a colon', `[default]\n${profile}endpoint_url: http://minio:9000`, minio],
 ])('takes %s from the credentials, and says so', async (_what, input, expected) => {
   const { options, notes } = await taken(url, input);
   expect(options).toEqual(expected);
@@ -146,6 +151,17 @@ test("takes a profile's endpoint and CA from the config file beside it", async (
 
 test.each<[string, Input, string]>([
   ['the name of the profile that it uses', `[backup]\n${profile}`, 'the keys of backup'],
+  ['the default profile, if there are others', `[default]\n${profile}[b]\n${other}`, 'the keys of default'],
+  [
+    'the only profile, if AWS_PROFILE names another',
+    { text: `[default]\n${profile}`, environment: { AWS_PROFILE: 'eks' } },
+    'the keys of default',
+  ],
+  [
+    'which of two key pairs it uses',
+    `${variables}MINIO_ROOT_USER=a\nMINIO_ROOT_PASSWORD=b`,
+    'the keys under AWS_ACCESS_KEY_ID',
+  ],
   ['an empty endpoint variable', `${variables}AWS_ENDPOINT_URL=`, 'AWS_ENDPOINT_URL in given is empty'],
   [
     'an unused restic repository',
@@ -168,12 +184,19 @@ test.each<[string, Input, string]>([
   expect((await taken(url, input)).notes.join('\n')).toContain(note);
 });
 
+test('a section that is named like a property of every object changes no global object', async () => {
+  await taken(url, `[constructor]\npolluted = yes\n[default]\n${profile}`);
+  expect(Object).not.toHaveProperty('polluted');
+});
+
 test('doubts temporary credentials, with which backups would stop', async () => {
   expect((await taken(url, `${variables}AWS_SESSION_TOKEN=${secret}`)).doubts).toEqual([
     expect.stringContaining('temporary'),
   ]);
 });
 
+const example = 'such as AWS_ACCESS_KEY_ID=... and AWS_SECRET_ACCESS_KEY=...';
+const secretWith = (id: string) => `kind: Secret\nstringData:\n  accessKey: ${id}\n  secretKey: ${secret}\n`;
 const withId = (id: string) => `AWS_ACCESS_KEY_ID=${id}\nAWS_SECRET_ACCESS_KEY=${secret}\n`;
 test.each<[string, Input, string]>([
   ['an empty file', '', 'the file is empty'],
@@ -241,7 +264,24 @@ test.each<[string, Input, string]>([
     'role_arn',
   ],
   ['a profile with both keys and a role', `[default]\nrole_arn = x\n${profile}`, 'role_arn'],
-  ['invalid JSON', `{"SecretAccessKey": ${secret}}`, 'not valid JSON'],
+  ['truncated JSON', `{"AccessKeyId": "AK", "SecretAccessKey": "${secret}`, example],
+  ['two words', `AK ${secret}`, example],
+  ['a key pair with a colon', `AK:${secret}`, example],
+  ['XML', `<AccessKeyId>AK</AccessKeyId><SecretAccessKey>${secret}</SecretAccessKey>`, example],
+  ["another service's keys in a Secret", { secret: { STRIPE_ACCESS_KEY: 'x', STRIPE_SECRET_KEY: secret } }, example],
+  [
+    'an AWS_PROFILE that is none of several profiles',
+    { text: `[default]\n${profile}[b]\n${other}`, environment: { AWS_PROFILE: 'c' } },
+    'no profile c (AWS_PROFILE), only default, b',
+  ],
+  ['a broken header, which would merge two profiles', `[default]\n${profile}[b\n${other}`, 'line 4 is not a header'],
+  ['two Secrets in one file', `${secretWith('A')}---\n${secretWith('B')}`, 'document 1, document 2'],
+  [
+    'a Secret with two default profiles',
+    { secret: { a: `[default]\n${profile}`, b: `[default]\n${other}` } },
+    'several sets',
+  ],
+  ['a CA on several lines of a variable', `${variables}CA_CERT="${ca}"\n`, '--ca-bundle'],
   ['an endpoint with a path', `${rclone}endpoint = https://minio/storage/v1/s3`, 'add --endpoint https://minio'],
   ['an endpoint with a password', `${rclone}endpoint = https://AK:${secret}@minio`, 'endpoint https://...@minio'],
   ['an unexpanded variable as the endpoint', `${variables}AWS_ENDPOINT_URL=\${URL}`, 'not expanded'],
@@ -251,18 +291,18 @@ test.each<[string, Input, string]>([
   ['a missing CA file', `${k3s}etcd-s3-endpoint-ca: /no/such/file`, '--ca-bundle'],
   [
     'a Secret with two key pairs',
-    { secret: { A_ACCESS_KEY: 'x', A_SECRET_KEY: secret, B_ACCESS_KEY: 'z', B_SECRET_KEY: secret } },
+    { secret: { S3_ACCESS_KEY: 'x', S3_SECRET_KEY: secret, MINIO_ACCESS_KEY: 'z', MINIO_SECRET_KEY: secret } },
     'several sets',
   ],
   [
     'a Secret with halves of two different key pairs',
-    { secret: { A_ACCESS_KEY: 'x', B_SECRET_KEY: secret } },
+    { secret: { S3_ACCESS_KEY: 'x', MINIO_SECRET_KEY: secret } },
     'half of a key',
   ],
   [
     "another service's keys in the environment",
     { environment: { STRIPE_ACCESS_KEY: 'x', STRIPE_SECRET_KEY: secret } },
-    'S3 needs',
+    example,
   ],
 ])('refuses %s without showing the secret', async (_what, input, why) => {
   expect(await refused(url, input)).toContain(why);
