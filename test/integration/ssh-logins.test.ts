@@ -139,7 +139,6 @@ testRows<readonly [string, Site]>({
       'a user certificate and KUBECTL_ETCD_SSH_CLIENT=ssh, on Windows',
       { isWindows: true, prepare: certify, environment: { KUBECTL_ETCD_SSH_CLIENT: 'ssh' } },
     ],
-    ['a key in the agent, on Windows', { isWindows: true, prepare: () => moveKeyToAgent() }],
     [
       'a key and a sudo password, on Windows',
       { isWindows: true, sudoers: sudoWithPassword, dialog: [[/^\[sudo]/, password]] },
@@ -411,13 +410,21 @@ testRows<readonly [string, Site, RegExp]>({
   caseMs,
 );
 
-testAll(
-  'logs in without an ssh program',
-  async () => {
+testRows<readonly [string, () => unknown]>({
+  usual: [],
+  others: [
+    ['a default key', () => sh('mv key .ssh/id_ed25519')],
+    ['a key in the agent', () => moveKeyToAgent()],
+  ],
+})(
+  'logs in without an ssh program, with %s',
+  async (_title, placeKey) => {
     const { port } = await setUp({});
     mkdirSync(file('.ssh'));
-    sh('mv key .ssh/id_ed25519; mv known .ssh/known_hosts');
-    expect((await startProgram(`HOME=${work} PATH=/nowhere`, `jane@127.0.0.1:${port}`)).who).toBe('root jane');
+    sh('mv known .ssh/known_hosts');
+    placeKey();
+    const variables = `HOME=${work} PATH=/nowhere SSH_AUTH_SOCK=${file('agent')}`;
+    expect((await startProgram(variables, `jane@127.0.0.1:${port}`)).who).toBe('root jane');
   },
   caseMs,
 );

@@ -1,9 +1,11 @@
 import { describe, expect, test } from '@jest/globals';
 import fc from 'fast-check';
 import { generateKeyPairSync } from 'node:crypto';
+import * as v from 'valibot';
 import { keepsRecipients } from '../../../agent/declaration/restored-values.ts';
 import {
   activeStoresOrSchedules,
+  agentRegistry,
   redactRegistry,
   upsertStoreOrSchedule,
 } from '../../../core/cluster/access/register.ts';
@@ -96,6 +98,16 @@ test("a bad Secret delays neither a new key nor another store's login", async ()
   expect(cluster.inForce).toEqual({ key: keys[1], login: 'second', problem: containing('the store is down') });
   expect(cluster.register.stores?.[1]).toMatchObject({ encryptTo: [keys[1]], credentials: { accessKeyId: 'first' } });
   expect((await cluster.write('otherSecret', login('third')).follow()).problem).toBe('');
+});
+
+test('keeps the login that an earlier version read from a Secret with unknown names', async () => {
+  const cluster = await following();
+  // Change the Secret everywhere, as if it had always had these names.
+  const rename = (value: unknown): unknown => JSON.parse(JSON.stringify(value).replaceAll('AWS_', 'BACKUP_'));
+  cluster.register = v.parse(agentRegistry, rename(cluster.register));
+  await cluster.write('secret', { BACKUP_ACCESS_KEY_ID: 'first', BACKUP_SECRET_ACCESS_KEY: 'hidden-first' }).follow();
+  expect(cluster.inForce).toMatchObject({ login: 'first', problem: containing('such as AWS_ACCESS_KEY_ID=...') });
+  expect(activeStoresOrSchedules(cluster.register.schedules)).toHaveLength(1);
 });
 
 test('a Secret cannot name a server or a program', async () => {
