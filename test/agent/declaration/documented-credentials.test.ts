@@ -29,7 +29,9 @@ test.each(documentedFormats)('store add reads $title', async ({ url, content, cr
 });
 
 // az prints a SAS in quotation marks, which a value of a Secret must not have.
-const secretSamples = documentedFormats.filter(({ content }) => typeof content !== 'string' || !content.startsWith('"'));
+const secretSamples = documentedFormats.filter(
+  ({ content }) => typeof content !== 'string' || !content.startsWith('"'),
+);
 
 test.each(secretSamples)('a declared Secret may hold $title', async ({ url, content, credentials, endpoint }) => {
   const main = omitUndefined({ url, endpoint, existingSecret: 'login', encryption: false });

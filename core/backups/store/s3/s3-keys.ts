@@ -71,7 +71,8 @@ function withProfileConfig(section: S3Section, sections: readonly S3Section[], p
 
 /** Adds the settings that the section doesn't have yet. */
 export function withFallbackSettings(section: S3Section, fallbacks: readonly S3Setting[]): S3Section {
-  const isNew = ({ name }: S3Setting) => !section.settings.some((setting) => setting.name === name);
+  const isNew = ({ field, prefix }: S3Setting) =>
+    field === undefined || !section.settings.some((setting) => setting.field === field && setting.prefix === prefix);
   return { ...section, settings: [...section.settings, ...fallbacks.filter(isNew)] };
 }
 

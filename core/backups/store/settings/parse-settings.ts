@@ -171,7 +171,7 @@ function readIni(text: string): { readonly assignments: Assignment[]; readonly b
 
 /** A value without its quotation marks, or the comment that follows it. */
 export function unquote(value: string): string {
-  return /^(["'])(.*?)\1\s*(?:[#;].*)?$/s.exec(value)?.[2] ?? value.replace(/\s[#;].*/, '').trim();
+  return /^(["'])(.*?)\1\s*(?:[#;].*)?$/s.exec(value)?.[2] ?? value.replace(/(\s[#;]|^[#;](?!\S)).*/, '').trim();
 }
 
 /** The file of Amazon's console. A spreadsheet may have changed its delimiter, or added a title. */

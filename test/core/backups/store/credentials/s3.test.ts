@@ -29,6 +29,8 @@ test.each<[string, Input]>([
   ['a profile with colons and quotes', `[default]\naws_access_key_id: "AK"\naws_secret_access_key: '${secret}'\n`],
   ['shell variables', `#!/bin/sh\nexport AWS_ACCESS_KEY_ID=AK # anna\nAWS_SECRET_ACCESS_KEY="${secret}"\n`],
   ['variables that follow an empty variable', `AWS_SESSION_TOKEN= \n${variables}`],
+  ['variables that follow a variable with only a comment', `AWS_SESSION_TOKEN= # none\n${variables}`],
+  ['a manifest with an empty value', `kind: Secret\nstringData:\n  region:\n  accessKey: AK\n  secretKey: ${secret}`],
   ['PowerShell variables', `$Env:AWS_ACCESS_KEY_ID="AK"\n$Env:AWS_SECRET_ACCESS_KEY = "${secret}"\n`],
   ['cmd.exe variables', `SET AWS_ACCESS_KEY_ID=AK\nset "AWS_SECRET_ACCESS_KEY=${secret}"\n`],
   [
