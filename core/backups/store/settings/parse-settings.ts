@@ -164,9 +164,10 @@ function readIni(text: string): { readonly assignments: Assignment[]; readonly b
   };
   // Amazon's tools allow a comment after a header, but the parser would miss that header.
   const source = text.replace(/^([ \t]*\[[^\]\n]*\])[ \t]*[#;].*$/gm, '$1');
-  // Python's parser, which the AWS CLI and s3cmd use, takes either delimiter.
-  const [result] = ['=', ':'].map((delimiter) => parseIni(source, { ...options, delimiter }));
-  return { assignments, brokenHeaderLine: result?.[$Errors]?.find(({ line }) => /^\[\w/.test(line))?.lineNumber };
+  const errors = parseIni(source, options)[$Errors] ?? [];
+  // Python's parser, which the AWS CLI and s3cmd use, also takes a colon for the equals sign.
+  parseIni(source, { ...options, delimiter: ':' });
+  return { assignments, brokenHeaderLine: errors.find(({ line }) => /^\[\w/.test(line))?.lineNumber };
 }
 
 /** A value without its quotation marks, or the comment that follows it. */
