@@ -13,7 +13,7 @@ import { componentDisplayName } from './control-plane.ts';
 
 /** One way in which the cluster isn't whole. */
 export interface Gap {
-  readonly kind: 'silent' | 'member' | 'operation' | 'component' | 'leader';
+  readonly kind: 'silent' | 'quorum' | 'member' | 'operation' | 'component' | 'leader';
   /** A clause, such as `cp3 does not answer`. */
   readonly text: string;
   readonly nodes: readonly string[];
@@ -68,13 +68,13 @@ function findMemberGaps(cluster: Cluster, silentNodes: readonly string[]): Gap[]
   };
   if (main === undefined) {
     const text = view.others.length === 0 ? 'no member answers' : 'it is unclear which members form the cluster';
-    return [{ kind: 'member', text, nodes: [], mayClose: cluster.nodes.some(({ name }) => isStarting(name)) }];
+    return [{ kind: 'quorum', text, nodes: [], mayClose: cluster.nodes.some(({ name }) => isStarting(name)) }];
   }
   const idleMembers = members.filter(({ standing, node = '' }) => standing !== 'voting' && !silentNodes.includes(node));
   const nodesWithoutMember = reachableNodes(cluster).filter((node) => !belongsToCluster(node, cluster));
   const alarms = new Set(members.flatMap(({ status }) => status?.errors.join().match(/NOSPACE|CORRUPT/g) ?? []));
   return [
-    ...(quorum === 'lost' ? [{ kind: 'member', text: 'etcd has no quorum', nodes: [] } as const] : []),
+    ...(quorum === 'lost' ? [{ kind: 'quorum', text: 'etcd has no quorum', nodes: [] } as const] : []),
     ...gapOfNodes('member', idleMembers.map(memberDisplayName), ['does not vote', 'do not vote']).map((gap) => ({
       ...gap,
       mayClose: idleMembers.some(({ node, learner }) => !learner && isStarting(node)),

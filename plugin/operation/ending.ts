@@ -6,6 +6,7 @@ import { type Leader, leaderRoles } from '../../core/base/protocol/kubernetes-he
 import { keepPolling, pollUntil } from '../../core/base/time/poll.ts';
 import { scaledDelayMs } from '../../core/base/time/time-scale.ts';
 import type { MemberIdentity } from '../../core/cluster/operation/identity.ts';
+import { isApiServer, isEtcd, type Workload } from '../../core/cluster/operation/workload.ts';
 import { type NodeAddresses, nodeByAddress } from '../../core/cluster/view/node-of-member.ts';
 import { allSteps, type Plan } from '../../core/cluster/operation/plan.ts';
 import { type Cluster, emptyClusterOf, withAnswers } from '../cluster/cluster.ts';
@@ -26,6 +27,8 @@ export interface Change {
   readonly connection: ClusterConnection;
   /** The plan whose steps are now in effect, if any. */
   readonly plan?: Plan | undefined;
+  /** The plan whose changes were undone on all of its nodes, if any. */
+  readonly undonePlan?: Plan | undefined;
   /** The nodes that didn't answer before the change. We don't wait for them again. */
   readonly unreachableNodes?: ReadonlyMap<string, Failure> | undefined;
 }
@@ -42,15 +45,18 @@ export interface Ending {
 /** How long a gap that may close by itself gets for that. A controller needs 15 s to take over a lease. */
 const patienceMs: Readonly<Record<Gap['kind'], number>> = {
   silent: scaledDelayMs(5_000),
+  quorum: scaledDelayMs(10_000),
   member: scaledDelayMs(10_000),
   operation: 0,
   component: scaledDelayMs(90_000),
   leader: scaledDelayMs(60_000),
 };
+/** How long etcd or an API server gets to serve again if the change is to blame, whatever state it is in. */
+const owedPatienceMs = scaledDelayMs(60_000);
 
 /**
  * Waits for the members, API servers and controllers that are coming back, but not for anything that is simply broken.
- * @returns `isIncomplete` is set if a part of the control plane that the change has disturbed still doesn't work.
+ * @returns `isIncomplete` is set if etcd, or a part of the control plane that the change has disturbed, still doesn't work.
  */
 export async function awaitWholeCluster(
   change: Change,
@@ -67,12 +73,15 @@ export async function awaitWholeCluster(
   return await pollUntil({ timeoutMs: patienceMs.component, intervalMs: scaledDelayMs(1_000), signal }, async () => {
     const { cluster, leaders } = await look(change, signal);
     const gaps = findGaps(cluster, leaders);
-    const awaitedGap = gaps.find(isAwaited);
+    // Without that connection, we can't see etcd either.
+    const isCutOff = gaps.some(({ kind, nodes }) => kind === 'silent' && nodes.some(mayAnswerSoon));
+    const owedGaps = isCutOff ? [] : gaps.filter((gap) => isOwed(gap, change));
+    const awaitedGap = gaps.find(isAwaited) ?? (performance.now() - startMs < owedPatienceMs ? owedGaps[0] : undefined);
     if (awaitedGap !== undefined) {
       progress.wait(describeWait(awaitedGap));
       return keepPolling;
     }
-    const isIncomplete = gaps.some((gap) => plan !== undefined && wasDisturbedBy(plan, gap));
+    const isIncomplete = owedGaps.length > 0 || gaps.some((gap) => plan !== undefined && wasDisturbedBy(plan, gap));
     return {
       done,
       wholeness: assessWholeness(cluster, leaders),
@@ -170,10 +179,33 @@ async function resumeControllers(connection: ClusterConnection, node: string, si
 
 function describeWait({ kind, role, nodes }: Gap): string {
   if (kind === 'silent') return `waiting for ${nodes.join(', ')}`;
-  if (kind === 'member') return 'waiting for the members';
+  if (kind === 'member' || kind === 'quorum') return 'waiting for the members';
   return role === 'kube-controller-manager' || role === 'kube-scheduler'
     ? 'waiting for the controller-manager and the scheduler'
     : 'waiting for the control plane';
+}
+
+/**
+ * Whether the change was meant to leave this part serving. A plan owes the members that it has started, unless it began
+ * without a quorum and didn't wait for one. A rollback owes only the service that the cluster gave before.
+ */
+function isOwed({ kind, role, nodes }: Gap, { plan, undonePlan }: Change): boolean {
+  if (undonePlan?.servedBefore === true) {
+    const stoppedOn = nodesThat(undonePlan, 'stop', isApiServer);
+    const lacksApiServer = role === 'kube-apiserver' && stoppedOn.every((node) => nodes.includes(node));
+    return kind === 'quorum' || (lacksApiServer && stoppedOn.length > 0);
+  }
+  if (plan === undefined) return false;
+  const startedOn = plan.beganWithoutQuorum === true ? [] : nodesThat(plan, 'start', isEtcd);
+  if (kind === 'member') return nodes.some((node) => startedOn.includes(node));
+  const hasSeenQuorum = allSteps(plan).some(({ does }) => ['settle', 'check', 'member-remove'].includes(does.kind));
+  return kind === 'quorum' && (startedOn.length > 0 || hasSeenQuorum);
+}
+
+function nodesThat(plan: Plan, action: 'start' | 'stop', isWanted: (workload: Workload) => boolean): string[] {
+  return allSteps(plan).flatMap(({ node, does }) =>
+    does.kind === action && does.workloads.some(isWanted) ? node : [],
+  );
 }
 
 /** Whether the plan has set up or restarted the component, or the API server or etcd without which a controller exits. */

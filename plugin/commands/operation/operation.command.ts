@@ -68,7 +68,8 @@ const rollbackCommand = defineCommand({
   isRollback: true,
   examples: { 'Put everything back as it was': 'kubectl etcd operation rollback r-7kq2m' },
   exits: {
-    done: 'rolled back, now or earlier',
+    done: 'rolled back, now or earlier, even if that brings back the outage in which the operation began',
+    degraded: 'rolled back, but the cluster served before the operation, and does not now',
     refused:
       'refused, because it is done or abandoned, a node does not answer, the new data was served, or quorum would be lost',
     resumable: 'interrupted half-way; run it again to continue',

@@ -49,6 +49,8 @@ async function draftRollback(
     if (rollback.failure !== undefined) throw rollback.failure;
     return exitCode.done;
   };
-  const change = { done: 'Rolled back', connection, unreachableNodes: operation.unreached };
+  const isFullUndo = isPastPreparation(operation) && operation.unreached.size === 0;
+  const undonePlan = isFullUndo ? operation.plan : undefined;
+  const change = { done: 'Rolled back', connection, undonePlan, unreachableNodes: operation.unreached };
   return { is: 'action', lines, document, stakes: asks ? stakes : undefined, run, change };
 }

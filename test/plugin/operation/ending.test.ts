@@ -15,15 +15,22 @@ import { podOf } from '../repairs/restore/facts.ts';
 import { openScreen } from '../report/screen.ts';
 
 /** What cp1 reports at each look. The last one stays. */
-let looks: { readonly scheduler?: Partial<Component>; readonly silentSeconds?: number }[] = [];
+let looks: {
+  readonly scheduler?: Partial<Component>;
+  readonly apiServer?: Partial<Component>;
+  readonly isEtcdDown?: boolean;
+  readonly silentSeconds?: number;
+}[] = [];
 let lookCount = 0;
 const currentLook = () => looks[Math.min(lookCount, looks.length) - 1] ?? {};
 
 const inspect: typeof inspection.inspect = (_, factsOf, { baseCluster }) => {
   if (baseCluster === undefined || typeof factsOf !== 'function') throw new Error('unexpected inspection');
   lookCount += 1;
-  const components = [componentOf('kube-apiserver'), componentOf('kube-scheduler', currentLook().scheduler)];
-  const facts = { details: details(0, { member: member(0, ['cp1']) }), controlPlane: { components, fullDisks: [] } };
+  const { apiServer, scheduler, isEtcdDown = false } = currentLook();
+  const components = [componentOf('kube-apiserver', apiServer), componentOf('kube-scheduler', scheduler)];
+  const nodeDetails = details(0, { member: isEtcdDown ? undefined : member(0, ['cp1']) });
+  const facts = { details: nodeDetails, controlPlane: { components, fullDisks: [] } };
   const nodes = baseCluster.nodes.map((node) => (factsOf(node).length === 0 ? node : { ...node, ...facts }));
   return Promise.resolve(clusterOf({ ...baseCluster, nodes }));
 };
@@ -37,16 +44,18 @@ jest.unstable_mockModule('../../../plugin/cluster/inspect.ts', () => ({ ...inspe
 jest.unstable_mockModule('../../../plugin/connect/agent/ask-agents.ts', () => ({ ...agents, askAgent }));
 const { awaitWholeCluster, printEnding } = await import('../../../plugin/operation/ending.ts');
 
-async function end(steps: readonly Step[], { leftOut }: Pick<Plan, 'leftOut'> = {}, nodes = ['cp1']) {
+type Options = Pick<Plan, 'leftOut' | 'servedBefore' | 'beganWithoutQuorum'> & { readonly isUndone?: boolean };
+
+async function end(steps: readonly Step[], { isUndone = false, ...fields }: Options = {}, nodes = ['cp1']) {
   lookCount = 0;
-  const plan = { nodes: ['cp1'], leftOut, phases: [{ steps: steps.map((does) => ({ node: 'cp1', does })) }] };
+  const plan = { nodes: ['cp1'], ...fields, phases: [{ steps: steps.map((does) => ({ node: 'cp1', does })) }] };
   const connection = {
     route: 'access-file',
     cluster: { name: 'prod' },
     nodes: nodes.map((name, at) => ({ name, addresses: [`10.0.0.1${at + 1}`] })),
   };
   const { terminal, written } = openScreen();
-  const change = { done: 'Done', connection, plan } as never;
+  const change = { done: 'Done', connection, [isUndone ? 'undonePlan' : 'plan']: plan } as never;
   const ending = await awaitWholeCluster(change, { terminal, signal: new AbortController().signal });
   printEnding(terminal, ending);
   return { ...ending, text: written.stderr };
@@ -76,6 +85,24 @@ test.each([
     ) as unknown,
   });
   expect(lookCount > 1).toBe(look === lostLease);
+});
+
+const etcdDown = { isEtcdDown: true };
+const apiServerDown = { apiServer: badFlag.scheduler };
+const stop: Step = { kind: 'stop', workloads: [podOf('kube-apiserver', 'cp1')], graceSeconds: 0, startsAgain: true };
+const undone = { isUndone: true, servedBefore: true };
+
+test.each<[string, Step, Options, typeof looks, boolean]>([
+  ['etcd falls over after the last step', restart('etcd'), {}, [etcdDown], true],
+  ['a start had no quorum to wait for', restart('etcd'), { beganWithoutQuorum: true }, [etcdDown], false],
+  ["etcd doesn't come back after a rollback", stop, undone, [etcdDown], true],
+  ["the API server doesn't come back after a rollback", stop, undone, [apiServerDown], true],
+  ['both come back late after a rollback', stop, undone, [etcdDown, apiServerDown, {}], false],
+  ['a rollback brings back the earlier outage', stop, { isUndone: true }, [etcdDown], false],
+])('decides whether a change is incomplete if %s', async (_, step, options, allLooks, isIncomplete) => {
+  looks = allLooks;
+  const ending = await end([step], options);
+  expect([ending.isIncomplete, ending.text.includes('not whole')]).toEqual([isIncomplete, allLooks.length === 1]);
 });
 
 test('names a machine that was left out, even if it never had an agent', async () => {
