@@ -3,6 +3,7 @@ import type { Message } from '../../core/base/errors/advice.ts';
 import { advise, Failure } from '../../core/base/errors/failure.ts';
 import { quotedCommand } from '../../core/base/text/shell.ts';
 import { endpointOf, hostOf, isLoopback } from '../../core/base/network/url.ts';
+import { type AddressMappings, applyAddressMappings } from '../../core/cluster/operation/address-moves.ts';
 import type { ClusterNodeInfo } from '../connect/agent/connection.ts';
 import type { CommandContext, ConnectionFlags } from '../connect/context.ts';
 
@@ -41,6 +42,17 @@ export async function adviceForMovedKubeconfig(
   const current = endpointOf(cluster.server);
   if (current === to || (current !== from && !formerHosts.includes(hostOf(cluster.server)))) return undefined;
   return advise`your kubeconfig still has the old address ${current}; to change it: $ ${cluster.commandToUse(`https://${to}`)}`;
+}
+
+/** @returns undefined unless the kubeconfig names one of the old addresses. */
+export async function adviceForReaddressedKubeconfig(
+  moves: AddressMappings,
+  source: KubeconfigSource,
+): Promise<Message | undefined> {
+  const cluster = await readCurrentCluster(source);
+  const url = applyAddressMappings(cluster?.server ?? '', moves);
+  if (cluster === undefined || url === cluster.server) return undefined;
+  return advise`Still to do: your kubeconfig has the old address ${hostOf(cluster.server)}; to change it: $ ${cluster.commandToUse(url)}`;
 }
 
 /** Undefined if there is no kubeconfig, or its server is a tunnel. */

@@ -1,5 +1,6 @@
 /** Works out which nodes have moved, and where to. Pure; shared by `readdress` and `doctor`. */
 import { isIP } from 'node:net';
+import { inLines } from '../../../core/base/errors/advice.ts';
 import { wrongUsage, advise, refusalFailure, Failure } from '../../../core/base/errors/failure.ts';
 import type { HostMove } from '../../../core/cluster/operation/address-moves.ts';
 import type { Plan } from '../../../core/cluster/operation/plan.ts';
@@ -121,7 +122,10 @@ function unclearAddressRefusal({ node, lostAddresses }: NodeDetails): Failure {
     node,
     what: `the machine does not have the address ${missing.join(', ')}, and its new address is unclear`,
     why: unused.length === 0 ? undefined : `it has ${unused.join(', ')}`,
-    next: advise`name the address: $ kubectl etcd readdress ${node}=ADDRESS`,
+    next:
+      unused.length === 0
+        ? advise`name the address: $ kubectl etcd readdress ${node}=ADDRESS`
+        : inLines(unused.map((to) => advise`if etcd is to use ${to}: $ kubectl etcd readdress ${`${node}=${to}`}`)),
   });
 }
 

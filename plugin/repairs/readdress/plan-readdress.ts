@@ -161,8 +161,8 @@ function readdressFollowUps({
             next: advise`$ kubectl etcd readdress --ssh root@WORKER,root@WORKER; or on each, as root: ${addressReplacementCommand(id, moves)}`,
           },
           {
-            what: 'your kubeconfig, DNS, a load balancer or the pod network may still use an old address',
-            next: advise`for the kubeconfig: $ kubectl config set-cluster CLUSTER --server https://NEW_ADDRESS:6443`,
+            what: 'other kubeconfigs, DNS, a load balancer or the pod network may still use an old address',
+            next: `replace ${moves.map(({ from, to }) => `${from} with ${to}`).join(', ')}`,
           },
           {
             what: 'access files on other machines still have the old addresses',

@@ -23,6 +23,7 @@ import {
   type ActionDraft,
   type PlanningContext,
 } from '../../operation/propose.ts';
+import { adviceForReaddressedKubeconfig } from '../../operation/dead-kubeconfig.ts';
 import { resumeOpenOperation } from '../../operation/resume/resume-open.ts';
 import { fetchNewestBackupPerStore } from '../../snapshot-source/stored-backups.ts';
 import { newPlanOrigin, nothingToDo, printOutcome } from '../drafts.ts';
@@ -119,8 +120,11 @@ async function draftReaddress(request: ReaddressRequest, planningContext: Planni
     // Announce the new addresses before the first step, so that the agents can reach each other and `operation resume`
     // can reach them.
     reinspect: () => announceNewAddresses({ ...connection, nodes }, moveInspection.nodeMoves, signal),
-    afterSuccess: async ({ context }) => {
+    afterSuccess: async (runContext) => {
+      const { context } = runContext;
       await readdressWorkers(workerChanges, connection, context);
+      const kubeconfigAdvice = await adviceForReaddressedKubeconfig(moveInspection.moves, runContext);
+      if (kubeconfigAdvice !== undefined) context.terminal.note(kubeconfigAdvice);
       const staysDown = moveInspection.changes.every(({ node }) => hasUnusableData(node.nodeState));
       return staysDown ? exitCode.degraded : exitCode.done;
     },
@@ -265,7 +269,7 @@ async function planWorkerAddressChanges(
         node,
         what: `the machine does not have the address ${moves.unclearAddresses.join(', ')}, and its new address is unclear`,
         why: `it has ${addresses.map(({ address }) => address).join(', ')}`,
-        next: `add one of these addresses to the command: ${node}=ADDRESS`,
+        next: `add ${addresses.map(({ address }) => `${node}=${address}`).join(' or ')} to the command`,
       });
     }
     return moves.nodeIpMoves.length + moves.serverMoves.length === 0 ? [] : [{ worker, moves }];

@@ -1,7 +1,11 @@
 import { expect, test } from '@jest/globals';
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { adviceForDeadKubeconfig, adviceForMovedKubeconfig } from '../../../plugin/operation/dead-kubeconfig.ts';
+import {
+  adviceForDeadKubeconfig,
+  adviceForMovedKubeconfig,
+  adviceForReaddressedKubeconfig,
+} from '../../../plugin/operation/dead-kubeconfig.ts';
 import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
 async function withKubeconfig(server: string | undefined) {
@@ -43,4 +47,12 @@ test.each([
   const move = { from: 'old.example:6443', to: 'new.example:6443', formerHosts: ['10.0.0.1'] };
   const message = String(await adviceForMovedKubeconfig(move, await withKubeconfig(server)));
   expect(message.endsWith('kubectl config set-cluster prod --server https://new.example:6443')).toBe(isCorrected);
+});
+
+test.each([
+  ['https://10.0.0.1:8443', /kubectl config set-cluster prod --server https:\/\/10.0.1.1:8443$/],
+  ['https://10.0.0.11:6443', /^undefined$/],
+])('after readdress, a kubeconfig with %s gets the whole command, if it needs one', async (server, expected) => {
+  const moves = [{ from: '10.0.0.1', to: '10.0.1.1' }];
+  expect(String(await adviceForReaddressedKubeconfig(moves, await withKubeconfig(server)))).toMatch(expected);
 });

@@ -125,7 +125,7 @@ test.each<[what: string, words: string, cp3: Agent, reason: Reason, text: string
       lostAddresses: { missing: ['10.0.0.3'], unused: ['10.1.0.3', '10.2.0.3'], isListenedOn: true },
     }),
     'address-unclear',
-    'cp3=ADDRESS',
+    'kubectl etcd readdress cp3=10.2.0.3',
   ],
   [
     'if the agent reports an obstacle',
