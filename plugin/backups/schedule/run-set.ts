@@ -13,6 +13,7 @@ import { scheduleApi } from '../../../core/api/routes/backups.ts';
 import { nodeStateApi } from '../../../core/api/routes/node-state.ts';
 import { advise, exitCode, Failure, type ExitCode, formatFailureSummary } from '../../../core/base/errors/failure.ts';
 import { once } from '../../../core/base/async/once.ts';
+import type { NodeState } from '../../../core/cluster/operation/messages.ts';
 import { validateStoreName } from '../../../core/backups/store/store-name.ts';
 import { formatDurationFlag } from '../../../core/base/time/time-flag.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
@@ -64,11 +65,17 @@ export async function runScheduleSet(
     await refusePlainAmongEncrypted(resolvedStore, { storeContext: { flags, context, open }, what });
   }
   const usesPkiDefault = existingSchedule === undefined && flags.withPki === undefined;
-  const hasPki = usesPkiDefault && (await hasPkiToSave(await open(), signal));
+  const needsStates = usesPkiDefault || specWithKey.incrementMinutes !== undefined;
+  const connection = await open();
+  const states = needsStates ? await fetchNodeStates(connection, signal) : [];
+  const hasPki = usesPkiDefault && states.some(hasPkiToSave);
   const withPki = hasPki && usesEncryption;
   const schedule = withPki ? { ...specWithKey, withPki } : specWithKey;
   const request = scheduleApi.set.request({ body: { schedule, by: defaultAccessFileOwner() } });
-  const reply = await askAnyAgent(await open(), request, signal);
+  // Only an agent beside a member can take increments, and so tell whether they will work.
+  const hasMember = (name: string) => states.some(({ node, etcd }) => node === name && etcd !== undefined);
+  const nodes = connection.nodes.toSorted((a, b) => Number(hasMember(b.name)) - Number(hasMember(a.name)));
+  const reply = await askAnyAgent({ ...connection, nodes }, request, signal);
   progress.end();
   if (format === 'json' || format === 'yaml') {
     printResult(terminal, { ...reply, schedule: redactedSchedule(reply.schedule) }, format);
@@ -136,12 +143,17 @@ export async function withKey(
   return encryptTo.length === 0 && store.encryptTo !== undefined ? spec : { ...spec, encryptTo: [...encryptTo] };
 }
 
+/** Asks every agent, because with an external etcd, some have only a member and others only an API server. */
+async function fetchNodeStates(connection: ClusterConnection, signal: AbortSignal): Promise<NodeState[]> {
+  const replies = await askEachAgent(connection, nodeStateApi.current.request(), signal);
+  return [...replies.values()].flatMap((reply) => (reply instanceof Failure ? [] : reply));
+}
+
 /**
- * Whether a bundle can save the nodes' PKI, which requires static pods. Installers keep their PKI elsewhere and back it
+ * Whether a bundle can save the node's PKI, which requires static pods. Installers keep their PKI elsewhere and back it
  * up themselves.
  */
-async function hasPkiToSave(connection: ClusterConnection, signal: AbortSignal): Promise<boolean> {
-  const { workloads, etcd } = await askAnyAgent(connection, nodeStateApi.current.request(), signal);
+function hasPkiToSave({ workloads, etcd }: NodeState): boolean {
   return (
     etcd?.managedBy === undefined &&
     workloads.some(({ by, component }) => by === 'static-pod' && component === 'kube-apiserver')
