@@ -54,6 +54,12 @@ export function comparedLosses(document: DataLossDocument): string[] {
   ].filter(Boolean);
 }
 
+/** The same if etcd serves another cluster. Its objects have no earlier version in the snapshot, even if their names match. */
+export function otherClusterLoss({ lost }: LiveComparison): string {
+  const onlyThere = describeDifference(lost, 'wholeNamespaces').join(', ');
+  return `the other cluster that etcd serves now${onlyThere === '' ? '' : `, which alone has ${onlyThere}`}`;
+}
+
 /**
  * The objects and permissions that a restore brings back.
  * @param builtInRoles roles that differ because the snapshot is from another Kubernetes version.

@@ -1,14 +1,15 @@
 /** Works out what a restore means for the cluster: the warnings before it, and the tasks after it. Pure. */
 import type { Message } from '../../../core/base/errors/advice.ts';
 import type { SnapshotFacts } from '../../../core/backups/examine.ts';
-import type { DataLossDocument } from '../../../core/data/compare/compare-snapshot.ts';
+import type { DataLossDocument, LiveComparison } from '../../../core/data/compare/compare-snapshot.ts';
 import { advise } from '../../../core/base/errors/failure.ts';
 import type { EndpointChange } from '../../../core/base/protocol/certificates.ts';
 import type { ClusterApiOwner } from '../../../core/data/kubernetes/cluster-api.ts';
 import type { Plan } from '../../../core/cluster/operation/plan.ts';
+import { dataOfServingMembers } from '../../../core/cluster/view/hazards.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import { hasAllAcknowledgedWrites } from '../../cluster/survivors/surviving-log.ts';
-import { comparedLosses } from '../../compare/data-loss-lines.ts';
+import { comparedLosses, otherClusterLoss } from '../../compare/data-loss-lines.ts';
 import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import { clusterApiFollowUps } from '../cluster-api.ts';
 import {
@@ -96,7 +97,13 @@ export function assessConsequences(findings: RestoreFindings, salvagedNode: stri
     ...missingGrantWarnings(snapshot, restoredStates),
   ];
   const versionGap = kubernetesVersionGap(snapshot, restoredStates);
-  const { rest: remainingDataLoss, builtInRoles } = separateBuiltInRoles(dataLoss, versionGap);
+  const [liveUid = evidence.cluster.uid] = dataOfServingMembers(inspection.view).flatMap(({ uid }) => uid ?? []);
+  const isOtherUid = liveUid !== undefined && (snapshot.clusterUid ?? liveUid) !== liveUid;
+  const otherCluster = isOtherUid && dataLoss.live !== null ? dataLoss : undefined;
+  const { rest: remainingDataLoss, builtInRoles } =
+    otherCluster === undefined
+      ? separateBuiltInRoles(dataLoss, versionGap)
+      : { rest: withoutPermissions(otherCluster), builtInRoles: [] };
   const publication = publicationAfterRestore({
     snapshot,
     isOurs: verdict.owner === 'ours',
@@ -133,6 +140,7 @@ export function assessConsequences(findings: RestoreFindings, salvagedNode: stri
       isDeclared: nodes.some(({ nodeState }) => nodeState.isDeclared === true),
       registered: publication?.step.nodes ?? [],
       hasNewCa: publication?.hasNewCa === true,
+      replacesOtherCluster: otherCluster !== undefined,
       controlPlane:
         apiServerNodes.length > 0 ? apiServerNodes.map(({ node }) => node) : connection.nodes.map(({ name }) => name),
     }),
@@ -141,10 +149,11 @@ export function assessConsequences(findings: RestoreFindings, salvagedNode: stri
   const comparedNode = losesNothing ? undefined : dataLoss.live?.node;
   const uncomparedLosses =
     comparedNode === undefined ? [] : uncomparedDataLosses(inspection.view, replacedNodes, comparedNode);
+  const lostObjects = otherCluster === undefined ? comparedLosses(remainingDataLoss) : [otherClusterLoss(otherCluster)];
   const losses = [
     ...(snapshot.manifest?.salvaged?.isExact === false ? ['the objects that the salvage left uncertain or lost'] : []),
     ...uncomparedLosses,
-    ...(losesNothing ? [] : [...unseenLosses(inspection, leftOut), ...comparedLosses(remainingDataLoss)]),
+    ...(losesNothing ? [] : [...unseenLosses(inspection, leftOut), ...lostObjects]),
   ];
   const whyNothingIsLost =
     comparedNode === undefined
@@ -152,6 +161,16 @@ export function assessConsequences(findings: RestoreFindings, salvagedNode: stri
       : `by their revisions, the snapshot has all objects that ${comparedNode} has now`;
   const loss = { losesNothing, losses, uncomparedLosses, whyNothingIsLost, dataLoss: remainingDataLoss };
   return { warnings, originWarning, followUps, publication, builtInRoles, ...loss };
+}
+
+/** A permission that another cluster lacks was never revoked, and needs no warning of its own. */
+function withoutPermissions(comparison: LiveComparison): LiveComparison {
+  const { broughtBack, setBack } = comparison;
+  return {
+    ...comparison,
+    broughtBack: { ...broughtBack, permissions: [] },
+    setBack: setBack && { ...setBack, permissions: [] },
+  };
 }
 
 /** What a comparison of revisions with one member can't show. */

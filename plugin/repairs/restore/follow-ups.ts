@@ -32,6 +32,7 @@ export function restoreFollowUps(
     isDeclared = false,
     registered = [],
     hasNewCa = false,
+    replacesOtherCluster = false,
   }: {
     readonly bumped: boolean;
     /** Set if the snapshot is known to have every write, although etcd can't be read for a comparison. */
@@ -49,6 +50,8 @@ export function restoreFollowUps(
      * plane, so its differences aren't changes made since the snapshot.
      */
     readonly hasNewCa?: boolean;
+    /** Set if etcd serves another cluster than the snapshot's, so a comparison shows nothing that was revoked. */
+    readonly replacesOtherCluster?: boolean;
   },
 ): FollowUp[] {
   const followUps: FollowUp[] = [];
@@ -89,7 +92,9 @@ export function restoreFollowUps(
     });
   }
   if (hasNewCa) return followUps;
-  if (!losesNothing) followUps.push(...permissionFollowUps(snapshot, dataLoss));
+  // Salvaged data is the last state that its cluster had.
+  const isLastState = losesNothing || (replacesOtherCluster && manifest?.salvaged !== undefined);
+  if (!isLastState) followUps.push(...permissionFollowUps(snapshot, replacesOtherCluster ? { live: null } : dataLoss));
   if (dataLoss.live !== null) followUps.push(...lostCredentialFollowUps(dataLoss));
   const lostPodCount = lostGroups
     .filter(({ resource }) => resource === 'pods')
@@ -206,7 +211,7 @@ const maxNamedPermissions = 3;
 /** Warns that permissions revoked since the snapshot are in force again. */
 function permissionFollowUps(
   { clusterUid }: Pick<SnapshotFacts, 'clusterUid'>,
-  dataLoss: DataLossDocument,
+  dataLoss: LiveComparison | { readonly live: null },
 ): FollowUp[] {
   const next = advise`see who has access now: $ kubectl get clusterrolebindings,rolebindings -A -o wide; if you had deleted a binding on purpose, delete it again`;
   if (dataLoss.live === null) {

@@ -66,6 +66,16 @@ test('separates built-in roles only across minor versions, and still warns about
   expect(separateBuiltInRoles(lost, gapOf('1.34.1', ['1.34.3'])).rest).toBe(lost);
 });
 
+test("another cluster's missing permissions don't count as revoked", () => {
+  const difference = comparison({ broughtBack: differenceOf('clusterrolebindings/kubeadm:get-nodes') });
+  const followUps = (salvaged: object | undefined) => {
+    const snapshot = { ...snapshotWith(), manifest: { time: '', salvaged } } as never;
+    return restoreFollowUps(snapshot, difference, { bumped: true, replacesOtherCluster: true }).map(({ what }) => what);
+  };
+  expect(followUps({})).toEqual([]);
+  expect(followUps(undefined)).toEqual([expect.stringMatching(/^roles and bindings that were deleted or changed/)]);
+});
+
 test("warns about a deleted binding that only has a name like a controller's", () => {
   const backDoor = ['clusterrolebindings', 'clusterroles'].map((kind) => `${kind}/system:controller:kube-controller`);
   const lost = comparison({ broughtBack: differenceOf(...backDoor) });
