@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { readTakenTime } from '../../core/backups/survey/taken-time.ts';
 import { catchFailure, Failure } from '../../core/base/errors/failure.ts';
 import { openFile } from '../../core/base/files/source.ts';
-import type { DataFolder } from '../../core/base/protocol/in-place.ts';
+import type { DataFolder, DataFoldersReply } from '../../core/base/protocol/in-place.ts';
 import { defaultDataDir } from '../../core/base/protocol/node-data.ts';
 import { Database } from '../../core/data/bbolt/database.ts';
 import { findLockHolderPid } from '../host/fs/lock-holder.ts';
@@ -19,13 +19,15 @@ import type { LocalEtcdAccessor } from '../setups/local-etcd.ts';
 
 /** Describing a folder reads up to 200 MB of its log, so only the most recently written folders are described. */
 const maxFolders = 10;
+/** Longer than for a diagnosis, because a search that is cut short keeps an unattended rebuild from running. */
+const searchTimeoutMs = 20_000;
 /** The time that copying a running etcd's folder may take before it reaches the database. */
 const copyDelayMs = 15_000;
 
 export async function findDataFolders(
   etcd: Pick<LocalEtcdAccessor, 'find'>,
   root: HostFilesystem,
-): Promise<DataFolder[]> {
+): Promise<DataFoldersReply> {
   const found = await catchFailure(etcd.find());
   const usual = { host: 'static-pod', source: `${defaultManifestFolder}/etcd.yaml`, dataDir: defaultDataDir } as const;
   const setup = found instanceof Failure ? usual : found.etcd;
@@ -34,8 +36,8 @@ export async function findDataFolders(
     ...(await otherDataDirLocations(setup, root)),
     ...backupLocations(undefined, 'everywhere'),
   ];
-  const search = { root: root.cached(), ownMember: undefined, isCandidate: () => false };
-  const { candidates } = await searchLocationsForBackups(locations, search);
+  const search = { root: root.cached(), ownMember: undefined, isCandidate: () => false, timeoutMs: searchTimeoutMs };
+  const { candidates, stoppedAt } = await searchLocationsForBackups(locations, search);
   const etcdUser = (await root.stat(setup.dataDir).catch(() => undefined))?.uid ?? 0;
   const isWritableByOthers = createWritableCheck(new Set([0, process.getuid?.() ?? 0, etcdUser]), root);
   const folders: DataFolder[] = [];
@@ -53,7 +55,7 @@ export async function findDataFolders(
       isOpenToOthers: await isWritableByOthers(`${path}/snap/db`),
     });
   }
-  return folders;
+  return { folders, stoppedAt };
 }
 
 /** A copy is created after the last write in it. The file that etcd itself wrote to is older than that write. */

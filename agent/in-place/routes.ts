@@ -14,7 +14,7 @@ export function inPlaceRoutes(host: InPlaceHost, dependencies: DraftDependencies
   const { root, node } = host;
   return [
     route(inPlaceApi.folders, async () => ({
-      folders: await findDataFolders(dependencies.etcd, root),
+      ...(await findDataFolders(dependencies.etcd, root)),
       replacedAt: (await dependencies.operations.store.lastDataReplacement())?.plan.createdAt,
     })),
 

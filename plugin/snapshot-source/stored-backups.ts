@@ -1,4 +1,4 @@
-/** Finds the newest backup in each store, so that `recover` can rank it along with the members. */
+/** Finds the newest backup in each store, so that a repair can rank it along with the members. */
 import { Deadline } from '../../core/base/time/deadline.ts';
 import { Failure } from '../../core/base/errors/failure.ts';
 import { quotedCommand } from '../../core/base/text/shell.ts';
@@ -95,6 +95,7 @@ async function fetchNewestInStore(
         displayName: `${name} in ${store.name}${originNote}`,
         ...(mayBeFromClone ? {} : { stored }),
         clusterId: manifest.cluster.etcdClusterId,
+        clusterUid: manifest.cluster.uid,
         revision: manifest.revision,
         entry: { term: manifest.raftTerm, index: manifest.raftIndex },
         takenAt: manifest.time,

@@ -31,8 +31,14 @@ const dataFolder = v.object({
   isOpenToOthers: v.boolean(),
 });
 export type DataFolder = v.InferOutput<typeof dataFolder>;
-/** `replacedAt` is when one of our operations last replaced the node's data. */
-export const dataFoldersReply = v.object({ folders: v.array(dataFolder), replacedAt: v.optional(v.string()) });
+export const dataFoldersReply = v.object({
+  folders: v.array(dataFolder),
+  /** The folder at which the search ran out of time, or reached its limit. */
+  stoppedAt: v.optional(absolutePath),
+  /** When one of our operations last replaced the node's data. */
+  replacedAt: v.optional(v.string()),
+});
+export type DataFoldersReply = v.InferOutput<typeof dataFoldersReply>;
 
 /** `manifests` are earlier versions of the node's static pods, whose files are wanted too. */
 export const remainsRequest = v.object({ manifests: v.array(v.string()) });

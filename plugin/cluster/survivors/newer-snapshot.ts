@@ -15,6 +15,8 @@ export interface KnownSnapshot {
    * comparable.
    */
   readonly clusterId: string;
+  /** The UID of the kube-system namespace, if the backup's manifest was read. */
+  readonly clusterUid?: string | undefined;
   readonly revision: number;
   /** The last raft entry applied in the snapshot, if known. */
   readonly entry?: { readonly term: number; readonly index: number };

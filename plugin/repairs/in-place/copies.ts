@@ -37,6 +37,12 @@ export interface DataCopy {
   readonly isLeftBehind?: boolean;
 }
 
+export interface CopySearch {
+  readonly copies: readonly DataCopy[];
+  /** Where another copy may be, as clauses. `time` is set if that copy can't be newer. */
+  readonly gaps: readonly { readonly why: string; readonly time?: string }[];
+}
+
 /** A copy that was last written this long before the newest one is from before the outage, and tells no other story. */
 const outageWindowMs = 12 * 3_600_000;
 /** An earlier cluster's data is a leftover if it was unused for this long before the current cluster began. */
@@ -116,10 +122,10 @@ function listStories(allCopies: readonly DataCopy[], installedUid: string | unde
  * @returns copies with the same writes, to be tried in this order.
  * @throws {Failure} `no-copy`; `copies-differ` if only the user can choose.
  */
-export function chooseCopies(copies: readonly DataCopy[], installedUid: string | undefined): DataCopy[] {
+export function chooseCopies({ copies, gaps }: CopySearch, installedUid: string | undefined): DataCopy[] {
   const [story = [], ...otherStories] = listStories(copies, installedUid);
   const [best] = story;
-  if (best === undefined) throw noCopyRefusal();
+  if (best === undefined) throw noCopyRefusal(gaps);
   const isForeign = ({ uid = installedUid }: DataCopy) => installedUid !== undefined && uid !== installedUid;
   if (otherStories.length === 0 && !best.isOpenToOthers && !isForeign(best)) {
     return story.filter(({ isOpenToOthers }) => !isOpenToOthers);
@@ -146,14 +152,18 @@ export function chooseCopies(copies: readonly DataCopy[], installedUid: string |
 }
 
 function snapshotFlags({ ref, store }: DataCopy): string[] {
-  return ['--snapshot', store?.includes('/') === true ? posix.join(store, ref).replace(':/', '://') : ref];
+  if (store?.includes('/') === true) return ['--snapshot', posix.join(store, ref).replace(':/', '://')];
+  return ['--snapshot', ref, ...(store === undefined ? [] : ['--store', store])];
 }
 
-function noCopyRefusal(): Failure {
+function noCopyRefusal(gaps: CopySearch['gaps']): Failure {
+  const overrule = { when: 'if you have a snapshot elsewhere', flags: ['--snapshot', 'FILE'] };
   return refusalFailure({
     reason: 'no-copy',
     what: "found no copy of the cluster's data on the nodes, and no backup in their stores",
-    next: advise`${nothingTouched}; if a disk is not mounted, mount it and try again\nif you have a snapshot elsewhere, add ${offeredFlags(['--snapshot', 'FILE'])}`,
+    why: gaps.length === 0 ? undefined : gaps.map(({ why }) => why).join('\n'),
+    next: advise`${nothingTouched}; if a disk is not mounted, mount it and try again\n${overrule.when}, add ${offeredFlags(overrule.flags)}`,
+    overrule,
   });
 }
 
@@ -172,9 +182,9 @@ function formatTime(time: string): string {
  */
 export function lossesOf(
   copy: DataCopy,
-  context: { readonly copies: readonly DataCopy[]; readonly dataDirs: readonly string[]; readonly nowMs: number },
+  context: CopySearch & { readonly dataDirs: readonly string[]; readonly nowMs: number },
 ): string[] {
-  const { copies, dataDirs, nowMs } = context;
+  const { copies, gaps, dataDirs, nowMs } = context;
   const { folder, time } = copy;
   const otherStories = listStories(copies, copy.uid).flatMap(([other]) => other ?? []);
   // An emptied database is no cluster, but it shows that the cluster has gone on after this copy.
@@ -182,6 +192,8 @@ export function lossesOf(
   const losses = [...otherStories, ...laterFolders]
     .filter((other) => !contains(copy, other))
     .map((other) => `what only ${other.ref} has (${describeCopy(other)})`);
+  const unseen = gaps.filter((gap) => gap.time === undefined || gap.time > time).map(({ why }) => why);
+  if (unseen.length > 0) losses.push(`whatever a newer copy may have (${unseen.slice(0, maxListedCopies).join('; ')})`);
   // A folder that etcd has itself written to until this outage was moved. Any other is an older copy.
   const isMembersData = (candidate: DataCopy) =>
     dataDirs.includes(candidate.ref) ||

@@ -1,9 +1,9 @@
 /** Asks the nodes for every copy of the data, and turns the chosen one into a snapshot. */
-import { newestVerifiedRestorePoint } from '../../../core/backups/assess.ts';
 import { likelyTimeMs } from '../../../core/backups/survey/choose.ts';
 import { backupName } from '../../../core/backups/survey/describe.ts';
 import { inPlaceApi } from '../../../core/api/routes/in-place.ts';
 import { backupDiscoveryApi } from '../../../core/api/routes/node-files.ts';
+import type { Message } from '../../../core/base/errors/advice.ts';
 import { catchFailure, Failure } from '../../../core/base/errors/failure.ts';
 import { formatNodeFileUrl } from '../../../core/base/protocol/found-backups.ts';
 import type { SalvageResult } from '../../../core/data/salvage/salvage.ts';
@@ -17,48 +17,95 @@ import { streamFileFromAgent } from '../../snapshot-files/node-input.ts';
 import { PrivateTempDirectory } from '../../snapshot-files/private-folder.ts';
 import { unpackSalvageFiles } from '../../snapshot-files/unpack-salvage-files.ts';
 import { loadDecryptionKeys } from '../../snapshot-source/identities.ts';
+import { fetchNewestBackupPerStore } from '../../snapshot-source/stored-backups.ts';
 import { saveHistory } from '../salvage/salvage.ts';
-import { byLastWrite, copyOfFolder, type DataCopy, type FolderOnNode } from './copies.ts';
+import { byLastWrite, copyOfFolder, type CopySearch, type DataCopy, type FolderOnNode } from './copies.ts';
 
 const searchTimeoutMs = 60_000;
+
+interface SearchedCluster {
+  readonly connection: ClusterConnection;
+  readonly cluster: Cluster;
+}
 
 /** @throws {Failure} if a node can't be searched, because it may have the best copy. */
 export async function findCopies(
   nodes: readonly string[],
-  { connection, cluster }: { readonly connection: ClusterConnection; readonly cluster: Cluster },
+  searched: SearchedCluster,
+  planningContext: PlanningContext,
+): Promise<CopySearch> {
+  const searches = await Promise.all(nodes.map((node) => searchNode(node, searched, planningContext.signal)));
+  // To check its advice, `doctor` needs only one copy, and shouldn't wait for a store that is down.
+  const hasEnough =
+    planningContext.cachedCluster !== undefined && searches.some(({ copies }) => copies.some(({ uid }) => uid));
+  if (!hasEnough) searches.push(await searchStores(nodes, searched, planningContext));
+  return { copies: searches.flatMap(({ copies }) => copies), gaps: searches.flatMap(({ gaps }) => gaps) };
+}
+
+async function searchNode(
+  node: string,
+  { connection, cluster }: SearchedCluster,
   signal: AbortSignal,
-): Promise<DataCopy[]> {
-  const { uid: installedUid } = cluster.identity;
-  const onNodes = await Promise.all(
-    nodes.map(async (node): Promise<DataCopy[]> => {
-      const [agent, timeoutMs] = [getNodeByName(connection, node), searchTimeoutMs];
-      const query = { scope: 'everywhere', clusterUids: [installedUid ?? []].flat() } as const;
-      const { folders, replacedAt = '' } = await askAgent(
-        connection,
-        agent,
-        { ...inPlaceApi.folders.request(), timeoutMs },
-        signal,
-      );
-      const search = { ...backupDiscoveryApi.search.request({ query }), timeoutMs };
-      const snapshots = (await askAgent(connection, agent, search, signal)).backups.flatMap((backup) => {
-        const { kind, verdict, identity, isOpenToOthers } = backup;
-        if (kind !== 'file' || verdict.state !== 'intact') return [];
-        const [ref, time] = [formatNodeFileUrl(node, backupName(backup)), new Date(likelyTimeMs(backup)).toISOString()];
-        const { clusterUid: uid, revision } = verdict;
-        return { ref, uid, createdAt: identity?.clusterCreatedAt, revision, time, isOpenToOthers };
-      });
-      // Files that were deleted while etcd has them open are in no folder.
-      const { own, detached } = cluster.nodeStates.find((state) => state.node === node)?.data ?? {};
-      const isDeleted = own !== undefined && detached !== undefined && detached.folder === undefined;
-      const openFiles = isDeleted ? [{ ...own, isInUse: true, isOriginal: true, isOpenToOthers: false }] : [];
-      const copies = [...[...openFiles, ...folders].map((folder) => copyOfFolder({ ...folder, node })), ...snapshots];
-      return copies.map((copy) => ({ ...copy, isLeftBehind: copy.time < replacedAt }));
-    }),
+): Promise<CopySearch> {
+  const [agent, timeoutMs] = [getNodeByName(connection, node), searchTimeoutMs];
+  const folderReply = await askAgent(connection, agent, { ...inPlaceApi.folders.request(), timeoutMs }, signal);
+  const { folders, replacedAt = '' } = folderReply;
+  const query = { scope: 'everywhere', clusterUids: [cluster.identity.uid ?? []].flat() } as const;
+  const request = { ...backupDiscoveryApi.search.request({ query }), timeoutMs };
+  const { backups, stoppedAt = folderReply.stoppedAt } = await askAgent(connection, agent, request, signal);
+  const files = backups
+    .filter(({ kind }) => kind === 'file')
+    .map((backup) => ({
+      ...backup,
+      ref: formatNodeFileUrl(node, backupName(backup)),
+      time: new Date(likelyTimeMs(backup)).toISOString(),
+    }));
+  const snapshots = files.flatMap(({ ref, time, verdict, identity, isOpenToOthers }) => {
+    if (verdict.state !== 'intact') return [];
+    const { clusterUid: uid, revision } = verdict;
+    return { ref, uid, createdAt: identity?.clusterCreatedAt, revision, time, isOpenToOthers };
+  });
+  // Files that were deleted while etcd has them open are in no folder.
+  const { own, detached } = cluster.nodeStates.find((state) => state.node === node)?.data ?? {};
+  const isDeleted = own !== undefined && detached !== undefined && detached.folder === undefined;
+  const openFiles = isDeleted ? [{ ...own, isInUse: true, isOriginal: true, isOpenToOthers: false }] : [];
+  const copies = [...[...openFiles, ...folders].map((folder) => copyOfFolder({ ...folder, node })), ...snapshots];
+  const uncheckedFiles = files.flatMap(({ ref, time, verdict, isOpenToOthers }) =>
+    verdict.state === 'unverified' && verdict.isNotChosen !== true && !isOpenToOthers
+      ? { why: `${ref} was not checked: ${verdict.why}`, time }
+      : [],
   );
-  const stored = newestVerifiedRestorePoint(cluster.nodes.flatMap(({ backups }) => backups ?? []));
-  if (stored === undefined) return onNodes.flat();
-  const { name: ref, store, revision, time } = stored;
-  return [...onNodes.flat(), { ref, store, uid: installedUid, revision, time, isOpenToOthers: false }];
+  return {
+    copies: copies.map((copy) => ({ ...copy, isLeftBehind: copy.time < replacedAt })),
+    gaps: [
+      ...(stoppedAt === undefined
+        ? []
+        : [{ why: `the search on ${node} reached its limit of time or files in ${stoppedAt}` }]),
+      ...uncheckedFiles,
+    ],
+  };
+}
+
+/** Lists the stores themselves, because the agents that took the last backups may be dead. */
+async function searchStores(
+  nodes: readonly string[],
+  { connection, cluster }: SearchedCluster,
+  { context, access: flags = {} }: PlanningContext,
+): Promise<CopySearch> {
+  const gaps: CopySearch['gaps'][number][] = [];
+  const terminal = { ...context.terminal, doubt: (message: Message) => void gaps.push({ why: String(message) }) };
+  const answering = { ...connection, nodes: connection.nodes.filter(({ name }) => nodes.includes(name)) };
+  const backups = await fetchNewestBackupPerStore({
+    flags,
+    context: { ...context, terminal },
+    open: () => Promise.resolve(answering),
+  });
+  const copies = backups.flatMap(({ stored, displayName, clusterUid, revision, takenAt: time }) => {
+    if (stored === undefined) gaps.push({ why: `${displayName} is used only if you name it`, time });
+    const copy = { uid: clusterUid ?? cluster.identity.uid, revision, time, isOpenToOthers: false };
+    return stored === undefined ? [] : { ...copy, ref: stored.name, store: stored.store };
+  });
+  return { copies, gaps };
 }
 
 export interface OpenedCopy {

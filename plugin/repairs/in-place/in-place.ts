@@ -15,7 +15,7 @@ import { connectToInspect } from '../drafts.ts';
 import { readClusterFromSnapshot } from '../rebuild/recorded-cluster.ts';
 import { readSuppliedFiles } from '../rebuild/without-bundle.ts';
 import { inspectAndPlan, openSnapshot } from '../restore/restore.ts';
-import { chooseCopies, type DataCopy, lossesOf } from './copies.ts';
+import { chooseCopies, type CopySearch, type DataCopy, lossesOf } from './copies.ts';
 import { findCopies, openBestCopy } from './find-copies.ts';
 import { pkiFolderOf } from './kubeadm-files.ts';
 import { dataDirOf, manifestPathOf } from './manifests.ts';
@@ -29,11 +29,10 @@ import { sendConfiguration } from './send-configuration.ts';
 import { configurationLosses, renderInPlacePlan } from './show-plan.ts';
 import { findSurvivingKeys } from './surviving-keys.ts';
 
-interface Survey {
+interface Survey extends CopySearch {
   readonly connection: ClusterConnection;
   readonly cluster: Cluster;
   readonly nodes: readonly string[];
-  readonly copies: readonly DataCopy[];
   readonly chosenCopies: readonly DataCopy[];
 }
 
@@ -45,7 +44,7 @@ export const proposeInPlace: Propose<InPlaceRequest> = defineRepair(async (reque
 });
 
 async function surveyCopies(request: InPlaceRequest, planningContext: PlanningContext): Promise<Survey> {
-  const { progress, signal } = planningContext;
+  const { progress } = planningContext;
   const { snapshot, store, dead = [] } = request;
   const connection = await connectToInspect(planningContext);
   const cluster = await inspect(connection, [...dataFacts, 'details', 'backups'], planningContext);
@@ -62,10 +61,12 @@ async function surveyCopies(request: InPlaceRequest, planningContext: PlanningCo
   if (refusals.length > 0) throw combineRefusals('the rebuild cannot start', refusals);
   const nodes = states.map(({ node }) => node).sort();
   progress.wait('looking for copies of the data');
-  const copies = await findCopies(nodes, { connection, cluster }, signal);
-  const survey = { connection, cluster, nodes, copies };
-  if (snapshot === undefined) return { ...survey, chosenCopies: chooseCopies(copies, cluster.identity.uid) };
-  const namedCopy = copies.find(({ ref }) => ref === snapshot.replace(/(?:\/member)?\/?$/, ''));
+  const search = await findCopies(nodes, { connection, cluster }, planningContext);
+  const survey = { connection, cluster, nodes, ...search };
+  if (snapshot === undefined) return { ...survey, chosenCopies: chooseCopies(search, cluster.identity.uid) };
+  const namedCopy = search.copies.find(
+    (copy) => copy.ref === snapshot.replace(/(?:\/member)?\/?$/, '') && copy.store === (store ?? copy.store),
+  );
   const otherCopy = { ref: snapshot, uid: undefined, revision: 0, time: '', isOpenToOthers: false };
   return { ...survey, chosenCopies: [namedCopy ?? { ...otherCopy, ...omitUndefined({ store }) }] };
 }
@@ -146,7 +147,7 @@ async function draftInPlace(request: InPlaceRequest, survey: Survey, planningCon
     ),
   );
   const dataLosses = [
-    ...lossesOf(copy, { copies, dataDirs, nowMs: Date.now() }),
+    ...lossesOf(copy, { ...survey, dataDirs, nowMs: Date.now() }),
     ...rehearsed.salvageLosses,
     ...(mayAcceptWrites(cluster) ? ['every write from now until the control plane stops'] : []),
   ];

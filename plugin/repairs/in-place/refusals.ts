@@ -75,7 +75,7 @@ export function assertLossesAccepted(
 ): void {
   const needsNewKeys = keys.caKeyMayExist && request.newKeys !== true;
   if (losses.length === 0 || (request.allowDataLoss === true && !needsNewKeys)) return;
-  const flags = toFlags(request, 'snapshot', 'dead', 'differentCluster', 'pki', 'supply', 'identity');
+  const flags = toFlags(request, 'snapshot', 'store', 'dead', 'differentCluster', 'pki', 'supply', 'identity');
   const command = (...moreFlags: string[]) => advise`$ kubectl etcd rebuild ${['--in-place', ...flags, ...moreFlags]}`;
   const keySteps = [
     advise`if you have a copy of /etc/kubernetes/pki: ${command('--pki', 'PATH')}`,

@@ -3,6 +3,7 @@ import { Failure } from '../../../../core/base/errors/failure.ts';
 import {
   chooseCopies,
   copyOfFolder,
+  type CopySearch,
   type DataCopy,
   type FolderOnNode,
   lossesOf,
@@ -57,7 +58,7 @@ const [cp1, cp2, old, backup] = ['cp1/var/lib/etcd', 'cp2/var/lib/etcd', 'cp1/va
 
 function outcomeOf(copies: readonly DataCopy[], installedUid?: string): string {
   try {
-    return chooseCopies(copies, installedUid)
+    return chooseCopies({ copies, gaps: [] }, installedUid)
       .map(({ ref }) => ref.replace('node://', ''))
       .join();
   } catch (error) {
@@ -160,11 +161,23 @@ test.each<[string, DataCopy[], RegExp]>([
   ['the time since a snapshot', [snapshot(50, 5)], /^every write after 2026-03-10T07/],
   ["another member's writes", [folder('cp1', 80), ...others], /^what only node:\/\/cp2\/var\/lib\/etcd has/],
 ])('the first copy loses %s', (_, copies, expected) => {
-  const dataDirs = members.map(({ name }) => `node://${name}/var/lib/etcd`);
-  expect(
-    copies
-      .slice(0, 1)
-      .flatMap((copy) => lossesOf(copy, { copies, dataDirs, nowMs }))
-      .join('; '),
-  ).toMatch(expected);
+  expect(lossesOfFirst({ copies, gaps: [] })).toMatch(expected);
 });
+
+test.each([
+  ['a search was cut short', { why: 'cut short' }, 'whatever a newer copy may have (cut short)'],
+  ['a newer file was not checked', { why: 'encrypted', time: ago(0) }, 'whatever a newer copy may have (encrypted)'],
+  ['only an older file was not checked', { why: 'encrypted', time: ago(5) }, ''],
+])("says what the members' data may lack if %s", (_, gap, expected) => {
+  expect(lossesOfFirst({ copies: [folder('cp1', 100), ...others], gaps: [gap] })).toBe(expected);
+});
+
+test('says where it could not look if it finds no copy', () => {
+  expect(() => chooseCopies({ copies: [], gaps: [{ why: 'store s3 is down' }] }, 'ours')).toThrow(/store s3 is down/);
+});
+
+function lossesOfFirst(search: CopySearch): string {
+  const dataDirs = members.map(({ name }) => `node://${name}/var/lib/etcd`);
+  const [first] = search.copies;
+  return first === undefined ? 'no copy' : lossesOf(first, { ...search, dataDirs, nowMs }).join('; ');
+}
