@@ -1,6 +1,7 @@
 /** The state of each component that this node is meant to run. */
 import { isDeepStrictEqual } from 'node:util';
 import { filePathsInFlagValue } from '../../core/backups/bundle/other-files.ts';
+import { kubeadmComponents } from '../../core/base/protocol/in-place.ts';
 import { omitUndefined } from '../../core/base/encoding/defined.ts';
 import { Failure, catchFailure, messageOf } from '../../core/base/errors/failure.ts';
 import { parseCachedYaml } from '../../core/base/files/bounded-yaml.ts';
@@ -384,6 +385,13 @@ async function findIgnoredManifestFolder(
   if (role !== 'kubelet' || source === undefined || (await isEmpty(defaultManifestFolder))) return [];
   const fault = { kind: 'manifests-not-read', folder: await manifestFolder(root), file: source } as const;
   if (await isEmpty(fault.folder)) return [fault];
+  // The folder may have static pods of the user's own, while the control plane's lie unread in kubeadm's folder.
+  const hasControlPlane = async (folder: string) =>
+    ((await readManifests(root, folder))?.pods ?? []).some(({ pod }) =>
+      kubeadmComponents.some((name) => name === pod.metadata.name),
+    );
+  const isElsewhere = fault.folder !== defaultManifestFolder && !(await hasControlPlane(fault.folder));
+  if (isElsewhere && (await hasControlPlane(defaultManifestFolder))) return [fault];
   const readSetting = (flag: string, field: string) =>
     catchFailure(
       readKubeletSetting(

@@ -15,7 +15,7 @@ export function faultText(fault: ComponentFault): string {
       return `${fault.file} is missing`;
     case 'manifests-not-read':
       if (fault.isUnset === true) return `${fault.file} has no staticPodPath, so it ignores ${fault.folder}`;
-      return `it looks for static pods in ${fault.folder}, which does not exist or is empty`;
+      return `its staticPodPath is ${fault.folder}, which has none of the control plane's manifests`;
     case 'file-invalid':
       return `${fault.file} is invalid: ${fault.why}`;
     case 'file-missing':

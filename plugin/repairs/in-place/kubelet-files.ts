@@ -10,7 +10,7 @@ import { manifestFolder, type Remains } from './remains.ts';
 export type FileChanges = Map<string, NewConfiguration[string] | undefined>;
 
 export const kubeletKubeconfigPath = '/etc/kubernetes/kubelet.conf';
-const configPath = '/var/lib/kubelet/config.yaml';
+export const configPath = '/var/lib/kubelet/config.yaml';
 const flagsPath = '/var/lib/kubelet/kubeadm-flags.env';
 const dropInFolder = '/etc/systemd/system/kubelet.service.d';
 const currentCertificatePath = '/var/lib/kubelet/pki/kubelet-client-current.pem';
@@ -20,6 +20,8 @@ const flagFilePattern =
 const statePaths = ['cpu_manager_state', 'memory_manager_state', 'pki/kubelet.crt', 'pki/kubelet.key'].map(
   (name) => `/var/lib/kubelet/${name}`,
 );
+/** Each Kubernetes version adds more such files. */
+const checkpointPattern = /^\/var\/lib\/kubelet\/[^/]+_state$/;
 
 export function fileOf(content: string | Buffer, mode = 0o600): NewConfiguration[string] {
   return { base64: Buffer.from(content).toString('base64'), mode };
@@ -52,7 +54,8 @@ export function kubeletSettings(
     }
     return changes;
   }
-  for (const path of statePaths) changes.set(path, undefined);
+  const checkpoints = [...files.keys()].filter((path) => checkpointPattern.test(path));
+  for (const path of [...statePaths, ...checkpoints]) changes.set(path, undefined);
   const config = lastWorking.get(configPath) ?? (kubelet.acceptsConfig ? files.get(configPath) : undefined);
   write(configPath, kubeletConfig(String(config ?? cluster.storedConfig ?? ''), remains, cluster.pki));
 

@@ -1,4 +1,6 @@
 /** The plan of a rebuild in place, as shown before confirmation. Pure. */
+import { posix } from 'node:path';
+import { parseDocument } from 'yaml';
 import type { Message } from '../../../core/base/errors/advice.ts';
 import { advise } from '../../../core/base/errors/failure.ts';
 import { findFlags } from '../../../core/base/files/settings.ts';
@@ -10,10 +12,11 @@ import { joinMessageLines } from '../../report/text.ts';
 import { describeLeftOut } from '../restore/left-out.ts';
 import { type DataCopy, describeCopy } from './copies.ts';
 import type { SharedKeys } from './keys.ts';
+import { configPath } from './kubelet-files.ts';
 import { manifestPathOf } from './manifests.ts';
 import type { NodeConfiguration } from './node-configuration.ts';
 import { asidePathOf } from './plan-in-place.ts';
-import { manifestFolder } from './remains.ts';
+import { manifestFolder, type Remains } from './remains.ts';
 
 export interface InPlacePreview {
   readonly plan: Plan;
@@ -97,11 +100,19 @@ function describeChanges({ remains, components, changes }: NodeConfiguration): s
     ...(origins.size === 0 ? [] : [`${lostComponents.join(', ')}: no manifest; taken ${[...origins].join(', or ')}`]),
     ...manifestChanges,
     ...(otherPaths.length === 0 ? [] : [`puts back ${otherPaths.join(', ')}`]),
+    ...describeManifestFolderChange(remains),
     ...(kubelet.works || kubelet.acceptsConfig ? [] : ['the kubelet rejects its config.yaml, and gets a new one']),
     ...(kubelet.rejectedFlags.length === 0
       ? []
       : [`the kubelet loses the flags that it rejects: ${kubelet.rejectedFlags.join(', ')}`]),
   ];
+}
+
+function describeManifestFolderChange({ files, kubelet }: Remains): string[] {
+  const configured = parseDocument(String(files.get(configPath) ?? '')).get('staticPodPath');
+  const folder = kubelet.flags['pod-manifest-path'] ?? configured;
+  if (kubelet.works || typeof folder !== 'string' || posix.resolve('/', folder) === manifestFolder) return [];
+  return [`the kubelet's staticPodPath becomes ${manifestFolder}, so any static pods in ${folder} stop`];
 }
 
 /** What the cluster loses besides data, as phrases that follow "Loses:". */
