@@ -245,7 +245,7 @@ export function certificateUnreadableFailure(file: string, why: string | undefin
     reason: 'certificate-unreadable',
     what: `cannot use ${file}`,
     why,
-    next: advise`on the node: $ openssl x509 -noout -text -in ${file}; to create a missing certificate: $ kubeadm init phase certs NAME`,
+    next: advise`on the node: $ openssl x509 -noout -text -in ${file}; to replace it: $ kubectl etcd doctor --fix`,
     cause,
   });
 }

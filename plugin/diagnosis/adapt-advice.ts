@@ -23,7 +23,6 @@ import { nodesWithBlockingDisk } from './disk-trouble.ts';
 import { type ReportedFinding, withAdvice, type Finding, standingOf } from './finding.ts';
 import type { RuleName } from './parts.ts';
 import { withConditionIfOversized } from './repair-sizes.ts';
-import { storedConfigCommand } from './rules/control-plane/steps.ts';
 import { findExpulsion } from './rules/force-new-cluster.ts';
 import { joinFlags, needsChoiceOfData, joinEffects } from './weigh-remedy.ts';
 
@@ -62,19 +61,17 @@ function isRenewal(step: AdviceStep): boolean {
   return (step.when ?? otherwise) === otherwise && stepRunsAnyCommand(step, 'certs renew');
 }
 
-export const storedKubeadmFile = 'stored-kubeadm.yaml';
-
 /**
  * Precedes a `kubeadm init phase` step with steps that recreate kubeadm's configuration file. Few people keep that
  * file, but it can be read from etcd's database, even while etcd is down. We add the node's name and address, or
  * kubeadm would default to the host name and the address of the default route.
  */
-export function withKubeadmConfiguration(step: AdviceStep, cluster: Cluster): AdviceStep[] {
+function withKubeadmConfiguration(step: AdviceStep, cluster: Cluster): AdviceStep[] {
   const { on: nodeName = '', intent, subject: phase = '' } = step;
   const { details, configuration: { address } = {}, controlPlane } = reachableNode(cluster, nodeName) ?? {};
   const hasEtcd = controlPlane?.components.some(({ role }) => role === 'etcd') === true;
   if (intent !== 'run-kubeadm' || address === undefined || !hasEtcd) return [step];
-  const file = storedKubeadmFile;
+  const file = 'stored-kubeadm.yaml';
   const port = URL.parse(details?.apiServer?.url ?? '')?.port ?? '6443';
   const nodeSettings = [
     'kind: InitConfiguration',
@@ -82,12 +79,13 @@ export function withKubeadmConfiguration(step: AdviceStep, cluster: Cluster): Ad
     `localAPIEndpoint: {advertiseAddress: "${address}", bindPort: ${port || 443}}`,
   ];
   const dataDir = details?.etcd?.dataDir ?? '/var/lib/etcd';
+  const sedScript = '/^ {2}ClusterConfiguration:/,/^ ? ?[^ ]/s/^ {4}//p';
   return [
     {
       ...omitUndefined({ when: step.when }),
       on: nodeName,
       note: "read kubeadm's configuration from etcd's data",
-      run: `${storedConfigCommand(dataDir, 'kubeadm-config', 'ClusterConfiguration')} > ${file}`,
+      run: quotedCommand`kubectl etcd snapshot get ${dataDir} configmap kubeadm-config -n kube-system | sed -En ${sedScript} > ${file}`,
     },
     {
       on: nodeName,

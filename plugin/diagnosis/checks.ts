@@ -12,7 +12,7 @@ import { isRule, partOf, type RuleName, rulesAbout } from './parts.ts';
 import { isControlPlaneHealthy } from './rules/control-plane/broken-components.ts';
 import { hasUnprovenLeader, offlineWorkersIn } from './rules/kubernetes/leases.ts';
 import { findKubernetesProblems, hasExcusedProblem } from './rules/kubernetes/problems.ts';
-import { healthReports } from './rules/kubernetes/reports.ts';
+import { healthReports } from '../cluster/kubernetes-reports.ts';
 
 export interface Check {
   /** A stable identifier. */

@@ -4,12 +4,13 @@ import { blamedEdit } from '../../core/base/protocol/blame.ts';
 import { parseWebhookFailure } from '../../core/base/protocol/kubernetes-health.ts';
 import { allCertificates, locksOutApiServer } from '../cluster/certificate-problems.ts';
 import { reachableNodes } from '../cluster/cluster.ts';
+import { clientsRejecting } from '../cluster/rejected-names.ts';
 import { describeSlowDisk, findDiskTrouble, isFull } from './disk-trouble.ts';
 import { type CausePair, componentOf, diskTroubleOf, hasFault, isUnexplained } from './own-evidence.ts';
 import { componentDownRules, etcdDownRules, noQuorumRules, type Part, type RuleName, rulesAbout } from './parts.ts';
 import { canRegainQuorum } from './quorum-evidence.ts';
 import { findBrokenEtcdDependency, hasNoReadyApiServer } from './rules/control-plane/broken-components.ts';
-import { clientsRejecting } from './rules/kubernetes/server-names.ts';
+import { loginComponent } from './rules/kubernetes/problem-findings.ts';
 import { findExpulsion } from './rules/force-new-cluster.ts';
 import { doLinksPreventQuorum } from './rules/quorum-in-doubt.ts';
 import { doSlowDisksStallWrites } from './rules/speed.ts';
@@ -170,9 +171,9 @@ export const consequences: readonly Consequences[] = [
     of: ['api-server-names'],
     when: ({ effect, node, cluster }) =>
       clientsRejecting(node, cluster).some(
-        ({ on, component = 'kube-apiserver' }) => effect.where.includes(on) && component === effect.component,
+        ({ on, login }) => effect.where.includes(on) && loginComponent(login?.holder ?? 'admin') === effect.component,
       ),
-    explains: ['login-fails', 'kubernetes-service'],
+    explains: ['login-fails', 'kubernetes-service', 'kubelet-unreachable'],
     isClusterWide: true,
   },
 

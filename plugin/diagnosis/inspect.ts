@@ -34,7 +34,7 @@ import { nodesToAskAgain } from './cut-short.ts';
 import { diagnose, needsBackupSearch } from './diagnose.ts';
 import { suspectsOf } from './evidence.ts';
 import { mayLeasesRecover, takeoverSeconds } from './rules/kubernetes/leases.ts';
-import { shouldKubernetesWork } from './rules/kubernetes/reports.ts';
+import { shouldKubernetesWork } from '../cluster/kubernetes-reports.ts';
 
 interface Options {
   readonly signal: AbortSignal;

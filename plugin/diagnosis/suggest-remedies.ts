@@ -89,8 +89,8 @@ const removeDeadMembers: Proposer = ({ what, where: nodeNames }, cluster, deadNo
 };
 
 /**
- * The remedy proposer for each rule. We propose nothing for a learner, a member that never started or a node without a
- * member, because someone may be adding or retiring that member.
+ * The remedy proposer for each rule. We propose nothing for a learner or a member that never started, because someone
+ * may be adding that member.
  */
 const proposers: Partial<Record<RuleName, Proposer>> = {
   'quorum-lost': quorumRemedies,

@@ -186,8 +186,11 @@ function briefLines(
     urgentFindings.filter((finding) => !fixableFindings.includes(finding)),
     nodeIndependentKey,
   );
+  // After a repair, the screen must still show what was done. The ending names the first problem's step.
+  const hasRepaired = (report.ran ?? []).some(({ failure }) => failure === undefined);
   const postponedFindings = urgentFindings.filter(
-    ({ rule }, index) => index > 0 && report.critical > 0 && postponedRules.has(rule),
+    ({ rule, severity }, index) =>
+      index > 0 && (hasRepaired ? severity !== 'critical' : report.critical > 0 && postponedRules.has(rule)),
   );
   // List the other problems that `--fix` can repair before any less severe problems.
   const fixableListIndex = [...groups.values()].findLastIndex(

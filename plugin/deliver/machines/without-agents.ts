@@ -62,9 +62,10 @@ export async function findLocalFallbackDestination(
       (clusterMatch === 'unknown' && failure !== undefined && options.isDiagnosis === true)
     ) {
       if (failure !== undefined) {
-        const choice = `${failure.what}; using this node, ${hostname()}`;
-        if (clusterMatch !== 'this') context.terminal.doubt(`${choice}, which may not be in the cluster that you mean`);
-        else if (!isClusterUnreachable(failure)) context.terminal.noteOnce(choice);
+        const choice = `The kubeconfig does not work (${failure.what}); using this node instead`;
+        if (clusterMatch !== 'this') {
+          context.terminal.doubt(`${choice}, ${hostname()}, which may not be in the cluster that you mean`);
+        } else if (!isClusterUnreachable(failure)) context.terminal.noteOnce(choice);
       }
       // Add --ssh to the commands that we suggest, because they wouldn't guess by themselves that the user means this
       // node's cluster.

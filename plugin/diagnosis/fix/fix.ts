@@ -4,6 +4,7 @@ import { scaledDelayMs } from '../../../core/base/time/time-scale.ts';
 import { snapshotSourceNodes, type Cluster } from '../../cluster/cluster.ts';
 import type { CommandContext } from '../../connect/context.ts';
 import { whileLoginsFinish } from '../../deliver/machines/overdue-logins.ts';
+import { groupByCause } from '../causes.ts';
 import { assertRenewalStillAllowed } from '../early-renewal.ts';
 import { attemptsIn, type Look, nextStep, remainingFindings, type Round, type Step } from '../next-step.ts';
 import type { DiagnosisResult } from '../offered-remedies.ts';
@@ -195,10 +196,13 @@ async function saveSafetySnapshot(cluster: Cluster, fixContext: FixContext): Pro
 
 /** @returns the refusal, if there is one. It is the diagnosis, or lists the copies to choose from. */
 async function runLastResort(remedy: Remedy, look: Look, fixContext: FixContext): Promise<Round['end'] | Failure> {
-  const problem = look.findings.find(({ severity }) => severity === 'critical')?.what ?? '';
-  const findings = look.findings
+  const findings = groupByCause(look.findings)
     .slice(0, 1)
-    .map((finding) => ({ ...finding, what: `${problem}, and no smaller repair is left`, remedies: [remedy] }));
+    .map(({ cause }) => ({
+      ...cause,
+      what: `No API server works: ${cause.what}.\n--fix has no smaller repair for that, so it sets the control plane up anew from its data.`,
+      remedies: [remedy],
+    }));
   await announceRemedy({ remedy, refused: [] }, { ...look, findings }, fixContext);
   const end = await runRemedy(remedy, look.inspection, fixContext);
   return typeof end !== 'string' && end.failure?.exit === exitCode.refused ? end.failure : end;

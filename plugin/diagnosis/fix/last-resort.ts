@@ -1,15 +1,12 @@
 /** Decides when `doctor` falls back on `rebuild --in-place`, which needs no cause. */
 import { otherwise, withCondition } from '../../../core/base/errors/advice.ts';
 import { isOneOf } from '../../../core/base/errors/failure.ts';
-import { reachableNodes, unreachableNodesNotMarkedDead } from '../../cluster/cluster.ts';
-import { hasReadyApiServer } from '../../cluster/control-plane.ts';
-import { justifiedBy } from '../../repairs/justification.ts';
+import { rebuildInPlaceFor } from '../../repairs/in-place/applies.ts';
 import { repairStep } from '../../repairs/repair.ts';
 import { type Finding, isCause, type ReportedFinding, withAdvice } from '../finding.ts';
 import { type DiagnosisResult, runnableRemedies } from '../offered-remedies.ts';
 import { isRule, partOfFinding } from '../parts.ts';
 import type { Remedy } from '../remedy.ts';
-import { areAllNodesReset } from '../rules/control-plane/node.ts';
 import type { Repairer } from './repairer.ts';
 
 /** Whether the finding shows that the cluster is still changing, or a fault that no new configuration cures. */
@@ -27,29 +24,10 @@ export async function findLastResort(
   repairer: Pick<Repairer, 'ask'>,
   { allowDataLoss }: { readonly allowDataLoss?: boolean } = {},
 ): Promise<Remedy | undefined> {
-  const nodes = reachableNodes(inspection).filter(({ details }) => details.fencedBy === undefined);
-  const hasOtherSetup = nodes.some(
-    ({ details: { etcd, noEtcd } }) =>
-      (etcd?.host ?? 'static-pod') !== 'static-pod' || noEtcd?.reason === 'etcd-external',
-  );
-  if (
-    nodes.length === 0 ||
-    hasOtherSetup ||
-    areAllNodesReset(inspection) ||
-    inspection.etcd !== undefined ||
-    nodes.some(hasReadyApiServer) ||
-    unreachableNodesNotMarkedDead(inspection).length > 0 ||
-    !findings.some(({ severity }) => severity === 'critical') ||
-    findings.some(standsInTheWay)
-  ) {
-    return undefined;
-  }
-  const remedy = {
-    kind: 'rebuild',
-    dead: inspection.deadNodes,
-    ...(allowDataLoss === true && { allowDataLoss }),
-    because: justifiedBy('not-serving'),
-  } as const;
+  const rebuild = rebuildInPlaceFor(inspection);
+  const isOutage = findings.some(({ severity }) => severity === 'critical');
+  if (rebuild === undefined || !isOutage || findings.some(standsInTheWay)) return undefined;
+  const remedy = { ...rebuild, ...(allowDataLoss === true && { allowDataLoss }) };
   const { failure } = await repairer.ask(remedy, inspection);
   // If the copies differ, the command itself lists them.
   return failure === undefined || isOneOf(failure.reason, 'copies-differ') ? remedy : undefined;
@@ -63,17 +41,10 @@ export async function withLastResort(diagnosis: DiagnosisResult, repairer: Repai
   if (remedy === undefined || first === undefined) return [...findings];
   const note = 'write the configuration anew, and start from the best copy of the data, after a rehearsal';
   const step = { ...repairStep(remedy), note };
-  return findings.map((finding) => {
-    // The rebuild does all that these steps would do by hand.
-    const steps = finding.advice.filter(
-      ({ run = '' }) => !/stored-kube(?:adm|let)\.yaml|^kubeadm init phase/.test(run),
-    );
-    if (finding !== first) return steps.length === finding.advice.length ? finding : withAdvice(finding, [step]);
-    const isAdvised = steps.some(({ repair }) => repair?.kind === 'rebuild');
-    const lastSteps = isAdvised ? [] : [steps.length === 0 ? step : withCondition(otherwise, step)];
-    return withAdvice({ ...first, remedies: [{ ...remedy, loses: 'only what its plan names' }] }, [
-      ...steps,
-      ...lastSteps,
-    ]);
-  });
+  const isAdvised = first.advice.some(({ repair }) => repair?.kind === 'rebuild');
+  const lastSteps = isAdvised ? [] : [first.advice.length === 0 ? step : withCondition(otherwise, step)];
+  const remedies = [{ ...remedy, loses: 'only what its plan names' }];
+  return findings.map((finding) =>
+    finding === first ? withAdvice({ ...first, remedies }, [...first.advice, ...lastSteps]) : finding,
+  );
 }

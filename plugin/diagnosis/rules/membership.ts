@@ -13,6 +13,7 @@ import { findPreviousClusterEvidence } from '../older-cluster.ts';
 import { checkUnknownPeersAdvice, unknownPeersOf } from '../unknown-peers.ts';
 import { restorePeerUrlsStep } from './addresses.ts';
 import { wasRemoved } from './control-plane/broken-components.ts';
+import { formerMemberOf, wasDroppedWithoutSuccessor } from './control-plane/node.ts';
 
 /**
  * Members disagree on the member list: one is stale, or a removal reached only one of etcd's two stores (etcd#20967).
@@ -95,6 +96,8 @@ export const nodeWithoutMemberRule: Rule = (cluster) => {
     // Skip the node if it may run etcd in a way that we couldn't parse.
     if (noEtcd !== undefined && noEtcd.reason !== 'etcd-not-found') return [];
     const error = rejectedSettingError(details.process);
+    const join = { kind: 'add', node: name } as const;
+    const isWanted = error === undefined && cluster.quorum === 'kept' && isMeantToReturn(inspectedNode, cluster);
     return {
       severity: 'warning',
       rule: 'node-without-member',
@@ -109,11 +112,24 @@ export const nodeWithoutMemberRule: Rule = (cluster) => {
       ],
       commands: [
         ...(error === undefined ? [] : [correctSettingAdvice(name, etcd)]),
-        { note: 'unless you are retiring this node', ...repairStep({ kind: 'add', node: name }) },
+        { note: 'unless you are retiring this node', ...repairStep(join) },
       ],
+      remedies: isWanted ? [join] : [],
     };
   });
 };
+
+/**
+ * Whether the user has named a machine in --ssh that lost its member only because it was away. It still has that member's
+ * data, or it was set up anew and its join has failed. A node that was retired while it answered has its data set aside.
+ */
+function isMeantToReturn(node: ReachableNode, cluster: Cluster): boolean {
+  const { sshDestination, details, data } = node;
+  const formerMember = formerMemberOf(node, cluster);
+  if (sshDestination === undefined || details.etcd === undefined || data === undefined) return false;
+  if (formerMember === undefined || !wasDroppedWithoutSuccessor(formerMember)) return false;
+  return data.own === undefined ? data.setAside.length === 0 : data.own.memberId === formerMember.id;
+}
 
 /** Compares a member's listed peer URLs with those in its manifest. */
 export const peerUrlMismatchRule: Rule = (cluster) => {

@@ -1,9 +1,10 @@
 /** Recommends a renewal, but only if the planner would be able to renew the certificates involved. Pure. */
 import { isKeyOfEtcd } from '../../../core/base/protocol/inspection.ts';
-import type { AdviceStep } from '../../../core/base/errors/advice.ts';
+import { type AdviceStep, stepCommand } from '../../../core/base/errors/advice.ts';
 import { Failure } from '../../../core/base/errors/failure.ts';
 import { reachableNodes, type Cluster, reachableNode } from '../../cluster/cluster.ts';
 import { minimalRenewalScope, type RenewScope } from '../../cluster/renew-command.ts';
+import { rebuildInPlaceFor } from '../in-place/applies.ts';
 import { repairStep } from '../repair.ts';
 import { planCaValidityExtensions } from './extended-authorities.ts';
 import { findLostKeys, keyCopyFor } from './lost-keys.ts';
@@ -29,6 +30,11 @@ export function broaderRenewalAdvice(
     const steps = error.steps
       .filter(({ run }) => run !== 'kubectl etcd doctor')
       .map((step) => (step.intent === 'run-kubeadm' && error.node !== undefined ? { ...step, on: error.node } : step));
+    // A refusal's advice is only text, and has lost the evidence that justifies a rebuild.
+    const rebuildStep = [rebuildInPlaceFor(cluster) ?? []].flat().map(repairStep).at(0);
+    if (rebuildStep !== undefined && steps.some((step) => stepCommand(step) === stepCommand(rebuildStep))) {
+      return { refusal: error.message, steps: [rebuildStep] };
+    }
     return {
       refusal: error.message,
       steps: [...steps, { note: 'then repair whatever is left', args: ['doctor', '--fix'] }],
@@ -63,7 +69,7 @@ export function wouldChooseSide(node: string, cluster: Cluster): boolean {
 }
 
 /** Renewing all nodes is refused if a node is fenced, or if a node is unreachable while the cluster has a quorum. */
-function canRenewAllNodes(cluster: Cluster): boolean {
+export function canRenewAllNodes(cluster: Cluster): boolean {
   const nodes = reachableNodes(cluster);
   if (nodes.some(({ details }) => details.fencedBy !== undefined)) return false;
   return nodes.length === cluster.nodes.length || cluster.quorum !== 'kept';

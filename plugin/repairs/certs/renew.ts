@@ -7,8 +7,10 @@ import { exitCode, advise } from '../../../core/base/errors/failure.ts';
 import { allSteps, type Plan } from '../../../core/cluster/operation/plan.ts';
 import type { Step } from '../../../core/cluster/operation/steps.ts';
 import { type Cluster, type InspectedNode, reachableNodes } from '../../cluster/cluster.ts';
+import { hasReadyApiServer } from '../../cluster/control-plane.ts';
 import { assertWorkersAnswer } from '../../cluster/inspect-workers.ts';
 import { healthFacts, inspect } from '../../cluster/inspect.ts';
+import { shouldKubernetesWork } from '../../cluster/kubernetes-reports.ts';
 import type { RenewScope } from '../../cluster/renew-command.ts';
 import { askAgent } from '../../connect/agent/ask-agents.ts';
 import { getNodeByName, type ClusterConnection } from '../../connect/agent/connection.ts';
@@ -54,14 +56,25 @@ interface RenewalInspection {
 export const proposeRenew: Propose<RenewRequest> = defineRepair(draftRenew);
 
 async function draftRenew(request: RenewRequest, sources: RepairSources): Promise<Draft> {
+  const { all, automatic, only: requestedNode } = request;
   const inspection = await inspectForRenewal(sources);
-  if (request.all === true) assertWorkersAnswer(inspection.connection);
-  const { automatic, only: requestedNode } = request;
+  if (all === true) assertWorkersAnswer(inspection.connection);
   const noOpDraft =
     automatic === true && requestedNode !== undefined
       ? await draftIfNotDue(requestedNode, inspection, sources.signal)
       : undefined;
-  return noOpDraft ?? (await draftRenewalOf(inspection, request, sources.signal));
+  if (noOpDraft !== undefined) return noOpDraft;
+  const health = all === true && automatic !== true ? await withLoginChecks(inspection, sources) : inspection.health;
+  return await draftRenewalOf({ ...inspection, health }, request, sources.signal);
+}
+
+/** The nodes' logins show which names the API servers' certificates lack. */
+async function withLoginChecks({ connection, health }: RenewalInspection, sources: RepairSources): Promise<Cluster> {
+  if (!shouldKubernetesWork(health)) return health;
+  const factsFor = (node: InspectedNode) => (hasReadyApiServer(node) ? (['kubernetes'] as const) : []);
+  return (
+    sources.cachedCluster ?? (await inspect(connection, factsFor, { signal: sources.signal, baseCluster: health }))
+  );
 }
 
 export async function inspectForRenewal(
@@ -256,6 +269,11 @@ export function renewalPlanLines(plan: Plan, cluster: Cluster, all: boolean): Me
     '',
     ...nodes.map((node) => nodeLine(node, certificates)),
     ...fileNoteLines(certificates, commonExpiryDay),
+    ...allSteps(plan).flatMap(({ node, does: step }) =>
+      (step.kind === 'issue-certificates' ? step.pairs : []).flatMap(({ certFile, names }) =>
+        names === undefined ? [] : `  ${node}  ${certFile} gets ${names.add.join(', ')} added to its names`,
+      ),
+    ),
     '',
     ...renderPhaseTable(plan).map((line) => `  ${line}`),
     '',
@@ -278,12 +296,14 @@ function nodeLine(node: string, certificates: readonly IssuedCertificate[]): str
 }
 
 /**
- * Lists the files that have a problem other than their validity period, or whose new expiry date differs from
+ * Lists the files that have a problem other than their validity period or names, or whose new expiry date differs from
  * `commonExpiryDay`.
  */
 function fileNoteLines(certificates: readonly IssuedCertificate[], commonExpiryDay: string): string[] {
   const fileNotes = certificates.flatMap(({ node, file, oldRow, expiryMs }) => {
-    const problem = oldRow?.problems.find(({ trouble }) => !['expired', 'soon', 'not-yet-valid'].includes(trouble));
+    const problem = oldRow?.problems.find(
+      ({ trouble }) => !['expired', 'soon', 'not-yet-valid', 'names'].includes(trouble),
+    );
     const day = formatIsoDate(expiryMs);
     const remarks = [problem?.text ?? [], day === commonExpiryDay ? [] : `will be valid until ${day}`].flat();
     return remarks.length === 0 ? [] : { node, text: `${file} ${remarks.join(', and ')}` };

@@ -1,5 +1,5 @@
 /** Chooses which of a node's API server certificates and kubeconfigs to renew, and the CA that signs each. */
-import { kubeadmPhaseStep } from '../../../core/base/errors/advice.ts';
+import { type Advice, kubeadmPhaseStep } from '../../../core/base/errors/advice.ts';
 import { advise, refusalFailure } from '../../../core/base/errors/failure.ts';
 import {
   clientProfile,
@@ -15,7 +15,10 @@ import {
   isFatalCertificateProblem,
   certificateProblems,
 } from '../../cluster/certificate-problems.ts';
+import { rejectedNames } from '../../cluster/rejected-names.ts';
+import { rebuildInPlaceFor } from '../in-place/applies.ts';
 import { keyPairReplacement, type KeyPairToIssue } from '../new-pair.ts';
+import { repairStep } from '../repair.ts';
 import { profileFromOtherNode, withCopiedKeys } from './lost-keys.ts';
 
 export type FileReplacement = StepOfKind<'exchange-files'>['files'][number];
@@ -65,7 +68,7 @@ export function controlPlaneRenewalFiles(node: ReachableNode, cluster: Cluster):
         isFatalCertificateProblem(trouble),
       );
       if (fatalProblem !== undefined) {
-        throw notRenewableRefusal(name, report, `it ${fatalProblem.text}, and ${caOrReason}`);
+        throw notRenewableRefusal(name, report, `it ${fatalProblem.text}, and ${caOrReason}`, cluster);
       }
       renewalFiles.skipped.push({ file, why: caOrReason });
       continue;
@@ -73,11 +76,13 @@ export function controlPlaneRenewalFiles(node: ReachableNode, cluster: Cluster):
     const files = role === 'kubelet-client' ? renewalFiles.kubeletFiles : renewalFiles.otherFiles;
     if (keyFile !== undefined) {
       const { hadCert, hadKey } = keyPairReplacement(report);
+      const missingNames = role === 'apiserver' ? rejectedNames(node, cluster) : [];
       renewalFiles.pairs.push({
         certFile: file,
         keyFile,
         authority: caOrReason,
         profile: profile ?? clientProfile(role),
+        ...(missingNames.length > 0 && { names: { add: missingNames, remove: [] } }),
       });
       files.push(...(keyFile === file ? [] : [{ file: keyFile, had: hadKey }]), { file, had: hadCert });
     }
@@ -144,21 +149,26 @@ export function findRenewalCa(
   return { certFile: ca.file, keyFile: ca.keyFile };
 }
 
-function notRenewableRefusal(node: string, { role, file, keyFile, facts }: CertificateReport, why: string) {
-  const doctorStep = { note: 'then', args: ['doctor'] };
-  const phase = keyFile === undefined ? ['kubeconfig', role.replace(/\.conf$|-client$/, '')] : ['certs', role];
+function notRenewableRefusal(node: string, report: CertificateReport, why: string, cluster: Cluster) {
+  const what = `cannot renew ${report.file}`;
   return refusalFailure({
     reason: 'certificate-not-renewable',
-    what: `cannot renew ${file}`,
+    what,
     node,
     why,
-    next:
-      facts === undefined
-        ? [
-            `on the node, move away what is left of ${[file, keyFile].filter(Boolean).join(' and ')}`,
-            { note: "recreate it from your cluster's configuration", ...kubeadmPhaseStep(phase.join(' ')) },
-            doctorStep,
-          ]
-        : ["renew it on the machine that has its CA's key, and put it on the node", doctorStep],
+    next: replacementSteps(report, cluster),
   });
+}
+
+function replacementSteps({ role, file, keyFile, facts }: CertificateReport, cluster: Cluster): Advice[] {
+  const doctorStep = { note: 'then', args: ['doctor'] };
+  if (facts !== undefined) return ["renew it on the machine that has its CA's key, and put it on the node", doctorStep];
+  const rebuild = rebuildInPlaceFor(cluster);
+  if (rebuild !== undefined) return [repairStep(rebuild)];
+  const phase = keyFile === undefined ? ['kubeconfig', role.replace(/\.conf$|-client$/, '')] : ['certs', role];
+  return [
+    `on the node, move away what is left of ${[file, keyFile].filter(Boolean).join(' and ')}`,
+    { note: "recreate it from your cluster's configuration", ...kubeadmPhaseStep(phase.join(' ')) },
+    doctorStep,
+  ];
 }

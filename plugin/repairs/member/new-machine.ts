@@ -152,12 +152,12 @@ export async function secureCertificates(
       `the certificates on ${templateNode} are not valid for ${hosts}`,
       ...(search.failures.length > 0
         ? search.failures
-        : [`no backup has that key, or valid certificates of ${target}`]),
+        : [`no store that the agents know has a backup with that key, or with valid certificates of ${target}`]),
     ].join('\n'),
     next: inLines([
       search.failures.length === 0
         ? undefined
-        : advise`to search the backups, put their age key into ${accessDirectory()} as a file that ends in .agekey, or enter it when this command asks at a terminal: $ kubectl etcd member replace ${target} --ssh ${ssh}`,
+        : advise`the backups may have the key, so try again once they can be read. Put their age key into ${accessDirectory()} as a file that ends in .agekey, or enter it when this command asks at a terminal: $ kubectl etcd member replace ${target} --ssh ${ssh}`,
       advise`${nothingTouched}; if you have a copy of the key, put it on ${templateNode} as ${keyFiles.join(' and ')}, and run this command again`,
       advise`or issue certificates for ${hosts} from that CA elsewhere, and put them on ${target} as ${pairFiles.join(', ')}; then: $ kubectl etcd member replace ${target} --ssh ${ssh}`,
       'if the key is lost for good, first give the other members and the API servers a new CA with your installer',

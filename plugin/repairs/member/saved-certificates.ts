@@ -5,7 +5,7 @@ import { Readable } from 'node:stream';
 import { isKeyOf, tryParseCertificate } from '../../../core/backups/bundle/authorities.ts';
 import { readBundleIndex } from '../../../core/backups/bundle/contents.ts';
 import type { BundleFiles } from '../../../core/backups/bundle/missing-items.ts';
-import { catchFailure, Failure } from '../../../core/base/errors/failure.ts';
+import { catchFailure, Failure, formatFailureSummary, isOneOf } from '../../../core/base/errors/failure.ts';
 import type { TarEntry } from '../../../core/base/files/archive/read-tar.ts';
 import { once } from '../../../core/base/async/once.ts';
 import { caIdentityOf } from '../../../core/cluster/certificates/identity.ts';
@@ -42,12 +42,17 @@ export async function openClusterBundles(sources: RepairSources, identity?: read
   const storeContext = { flags, context, open };
   const { cluster } = await open();
   const known = await catchFailure(loadKnownStores(storeContext));
-  return await BundleSearch.open(known instanceof Failure ? [] : known.stores.map(toResolvedStore), {
+  const search = await BundleSearch.open(known instanceof Failure ? [] : known.stores.map(toResolvedStore), {
     storeContext,
     identities: await loadDecryptionKeys(identity, context),
     isOfCluster: (manifest) => isSameCluster(manifest.cluster, cluster),
     resources,
   });
+  // Agents that were never installed have no stores.
+  if (known instanceof Failure && !isOneOf(known.reason, 'not-enrolled', 'no-agents')) {
+    search.failures.push(`cannot find out which stores the cluster has: ${formatFailureSummary(known)}`);
+  }
+  return search;
 }
 
 /**

@@ -162,7 +162,7 @@ test('says how to write an emptied manifest again', () => {
   const faults = [{ kind: 'file-invalid' as const, file: '/m.yaml', why: 'any text', isEmpty: true }];
   const sent = controlPlaneOf({ 'kube-apiserver': { state: 'stopped', faults } });
   const inspection = onAll(v.parse(controlPlaneReport, sent), apiDown);
-  expect(found(inspection, 'api-server-not-ready').commands.join('\n')).toContain('phase control-plane apiserver');
+  expect(found(inspection, 'api-server-not-ready').commands.join('\n')).toContain('rebuild --in-place');
 });
 
 test.each([

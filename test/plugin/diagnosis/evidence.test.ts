@@ -212,7 +212,7 @@ test("gets the kubelet's lost configuration back, instead of blaming the flag th
   };
   expect(found(inspected([], { ofNodes: [own] }), 'component-down').commands.slice(0, 2)).toEqual([
     expect.stringContaining(`put ${file} back`),
-    expect.stringContaining('configmap kubelet-config'),
+    expect.stringContaining('copy the file from another node'),
   ]);
 });
 

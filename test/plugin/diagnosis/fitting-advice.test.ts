@@ -5,6 +5,7 @@ import type { Cluster } from '../../../plugin/cluster/cluster.ts';
 import { renderDiagnosis, wrapReport } from '../../../plugin/commands/doctor/view.ts';
 import { adaptAdviceToCluster } from '../../../plugin/diagnosis/adapt-advice.ts';
 import { withoutEndedLoops } from '../../../plugin/diagnosis/examine.ts';
+import { withAdvice } from '../../../plugin/diagnosis/finding.ts';
 import { describeEnding } from '../../../plugin/diagnosis/fix/ending.ts';
 import type { AttemptedRemedy } from '../../../plugin/diagnosis/fix/fix.ts';
 import { controlPlaneOf, type Troubles } from '../repairs/config-repair/control-planes.ts';
@@ -154,4 +155,19 @@ test("a cluster isn't whole while an API server's clients reject its certificate
   const finding = { severity: 'warning', rule: 'api-server-names', what, where: ['cp2'], evidence: [] } as const;
   const result = { inspection: inspected(), findings: [{ ...finding, commands: [], advice: [] }] };
   expect(describeEnding(result, [], { route: 'api-server' }).wholeness.gaps).toEqual([what]);
+});
+
+test('after a repair, a long report has steps only for the first problem and the critical ones', () => {
+  const { diagnosis } = diagnose(inspected());
+  const findings = (['critical', 'critical', 'warning'] as const).map((severity, at) => {
+    const evidence = Array.from({ length: 8 }, (_, line) => `fact ${line}`);
+    const finding = { severity, rule: 'endpoint-down', what: `problem ${at}`, where: [], evidence } as const;
+    return withAdvice({ ...finding, commands: [] }, [`step ${at}`]);
+  });
+  const shown = (ran: AttemptedRemedy[]) =>
+    String(renderDiagnosis({ ...diagnosis, critical: 2, findings, ran }, { format: 'table' })).match(
+      /(problem|step) \d/g,
+    );
+  expect(shown([{ kind: 'defrag' }])).toEqual(['problem 0', 'step 0', 'problem 1', 'step 1', 'problem 2']);
+  expect(shown([])).toContain('step 2');
 });

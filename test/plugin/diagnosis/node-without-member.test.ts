@@ -1,7 +1,10 @@
 /** Tests the finding for a node whose etcd is in no member list. */
 import { expect, test } from '@jest/globals';
+import { emptyRegistry } from '../../../core/cluster/access/register.ts';
+import type { InspectedNode } from '../../../plugin/cluster/cluster.ts';
+import { copy } from '../repairs/nodes-with-data.ts';
 import { diagnose } from './checked.ts';
-import { exits, inspected, listed, member } from './inspections.ts';
+import { exits, found, inDays, inspected, listed, member } from './inspections.ts';
 
 const add = 'unless you are retiring this node: kubectl etcd member add cp3';
 const correct = 'on cp3: correct that setting in /etc/kubernetes/manifests/etcd.yaml';
@@ -13,7 +16,24 @@ test.each([
 ])('names the error only if it would stop a new member too: %s', (error, commands) => {
   const members = listed(['cp1', 'cp2']);
   const nodes = [...[0, 1].map((at) => ({ member: { ...member(at), members } })), exits(error)];
-  const found = diagnose(inspected(nodes)).diagnosis.findings.find(({ rule }) => rule === 'node-without-member');
-  expect(found?.commands).toEqual(commands);
-  expect(found?.evidence.includes(`etcd exits: "${error}"`)).toBe(commands.includes(correct));
+  const finding = diagnose(inspected(nodes)).diagnosis.findings.find(({ rule }) => rule === 'node-without-member');
+  expect(finding?.commands).toEqual(commands);
+  expect(finding?.evidence.includes(`etcd exits: "${error}"`)).toBe(commands.includes(correct));
+});
+
+const [oldData, noData] = [copy(2, { 2: 25 }), { setAside: [], listenPeerUrls: [], peers: [] }];
+
+test.each<[string, string, Partial<InspectedNode>, boolean]>([
+  ['was removed while it was away', 'm-2345', { data: { ...noData, own: oldData } }, true],
+  ['was set up after a recovery, but has failed to join', 'v-2345', { data: noData }, true],
+  ['is not named in --ssh', 'm-2345', { data: { ...noData, own: oldData }, sshDestination: undefined }, false],
+  ['was replaced by another node', 'p-2345', { data: { ...noData, own: oldData } }, false],
+  ['came back once, and was retired later', 'm-2345', { data: { ...noData, setAside: [oldData] } }, false],
+  ['has had another member since', 'm-2345', { data: { ...noData, own: { ...oldData, memberId: 'b007' } } }, false],
+])('decides whether --fix adds a node that %s', (_, operation, facts, isAdded) => {
+  const formerMembers = [{ node: 'cp3', name: 'cp3', id: oldData.memberId, peerUrls: [], operation, at: inDays(0) }];
+  const access = { node: 'cp1', listening: true, register: { ...emptyRegistry, formerMembers } };
+  const nodes = [...[0, 1].map((at) => ({ member: member(at, ['cp1', 'cp2']) })), exits('removed from the cluster')];
+  const cluster = inspected(nodes, { ofNodes: [{ access }, {}, { sshDestination: 'root@cp3', ...facts }] });
+  expect(found(cluster, 'node-without-member').remedies).toEqual(isAdded ? [{ kind: 'add', node: 'cp3' }] : []);
 });

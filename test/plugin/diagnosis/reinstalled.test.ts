@@ -86,7 +86,8 @@ test("a bare machine that isn't in --ssh is only advised", () => {
 test.each<[string, string, string[]]>([
   ['comes back after a recovery', 'v-2345', ['member replace cp2 --ssh ssh-2']],
   ['comes back after a restore', 'r-2345', ['member replace cp2 --ssh ssh-2']],
-  ['stays out if someone removed its member', 'm-2345', []],
+  ['comes back if its member was removed while it was away', 'm-2345', ['member replace cp2 --ssh ssh-2']],
+  ['stays out if another node has taken its place', 'p-2345', []],
 ])('a bare machine without a member %s', (_, operation, expected) => {
   const formerMembers = [
     { ...listed(names)[1], node: 'cp2', name: 'member-2', peerUrls: [], operation, at: inDays(0) },

@@ -250,7 +250,7 @@ function findingFor(component: Component, inspectedNode: ReachableNode, cluster:
       ...(earlier === undefined ? [] : describeConfigChanges(earlier)),
       ...cautions,
     ],
-    commands: [...(hint === undefined ? [] : [hint]), ...componentRepairAdvice(inspectedNode, component)],
+    commands: [...(hint === undefined ? [] : [hint]), ...componentRepairAdvice(inspectedNode, component, cluster)],
     remedies: whyNotRepairable(component) === undefined ? [componentRepair(node, component)] : [],
   };
 }

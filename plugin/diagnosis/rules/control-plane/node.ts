@@ -2,7 +2,8 @@
 import { emptyMachineStep } from '../../../../core/base/errors/system-advice.ts';
 import type { Advice, AdviceStep } from '../../../../core/base/errors/advice.ts';
 import { formerMemberOn, hasReplacedMember } from '../../../../core/cluster/view/bare-machines.ts';
-import { replacesClusterData } from '../../../../core/cluster/operation/kinds.ts';
+import type { FormerMemberRecord } from '../../../../core/cluster/access/register.ts';
+import { isOperationIdOfKind, replacesClusterData } from '../../../../core/cluster/operation/kinds.ts';
 import { defaultDataDir } from '../../../../core/base/protocol/node-data.ts';
 import { quotedCommand, withStartLimitReset } from '../../../../core/base/text/shell.ts';
 import { type Cluster, reachableNodes, type ReachableNode } from '../../../cluster/cluster.ts';
@@ -60,8 +61,7 @@ export const nodeResetRule: Rule = (cluster) => {
     const isMember = member !== undefined;
     const formerMember = formerMemberOf(node, cluster);
     const hadMember =
-      isMember ||
-      (formerMember === undefined ? wasLeftOut(name, cluster) : replacesClusterData(formerMember.operation));
+      isMember || (formerMember === undefined ? wasLeftOut(name, cluster) : wasDroppedWithoutSuccessor(formerMember));
     if (controlPlane?.wasReset !== true && (details.bare === undefined || !hadMember)) return [];
     const isEtcdMachine = isExternal && hadMember;
     const summary = isEtcdMachine ? `${name} has no etcd, as after a reinstall` : describeReset([node]);
@@ -112,7 +112,12 @@ export const nodeResetRule: Rule = (cluster) => {
   });
 };
 
-function formerMemberOf({ name, details }: ReachableNode, { nodes }: Cluster) {
+/** Operations record only the members whose machines they couldn't stop. `member replace` fills the place with another. */
+export function wasDroppedWithoutSuccessor({ operation }: FormerMemberRecord): boolean {
+  return replacesClusterData(operation) || isOperationIdOfKind('member-remove', operation);
+}
+
+export function formerMemberOf({ name, details }: ReachableNode, { nodes }: Cluster) {
   return nodes.flatMap(({ access }) => formerMemberOn(name, access?.register, details.bare?.addresses) ?? []).at(0);
 }
 

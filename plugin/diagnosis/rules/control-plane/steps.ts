@@ -5,10 +5,11 @@ import { blamedEdit } from '../../../../core/base/protocol/blame.ts';
 import { isUnstable, type Component, type ComponentFault } from '../../../../core/base/protocol/control-plane.ts';
 import { quotedCommand, restartKubeletCommand, withStartLimitReset } from '../../../../core/base/text/shell.ts';
 import { diskAdvice } from '../../../../core/base/errors/system-advice.ts';
-import type { ReachableNode } from '../../../cluster/cluster.ts';
+import type { Cluster, ReachableNode } from '../../../cluster/cluster.ts';
 import { isStarting } from '../../../cluster/control-plane.ts';
 import { rejectsAnonymousProbes } from '../../../repairs/config-repair/explain-history.ts';
 import { whyNotRepairable, hasOnlyOutdatedCache } from '../../../repairs/config-repair/plan-repair.ts';
+import { rebuildInPlaceFor } from '../../../repairs/in-place/applies.ts';
 import { type JustifiedRepair, repairStep } from '../../../repairs/repair.ts';
 import { errorBlamesSettings } from '../../clues.ts';
 import { diskTroubleInMessage } from '../../disk-trouble.ts';
@@ -35,8 +36,9 @@ export function trialSteps(node: string, component: Component): Advice[] {
 
 /** @param component without edits that aren't to blame. */
 export function componentRepairAdvice(
-  { name: node, details, controlPlane }: ReachableNode,
+  { name: node, controlPlane }: ReachableNode,
   component: Component,
+  cluster: Cluster,
 ): Advice[] {
   const { name, faults, earlier, source, state, runsAs } = component;
   if (isStarting(component)) return [{ note: 'in half a minute', args: ['doctor'] }];
@@ -62,6 +64,8 @@ export function componentRepairAdvice(
     return [...stepsForRestartLoop(node, component), ...manualRevertSteps(node, component)];
   }
   const hasCopy = ({ kind }: ComponentFault) => kind === 'manifest-missing' && earlier !== undefined;
+  const rebuild = rebuildInPlaceFor(cluster);
+  if (rebuild !== undefined && earlier === undefined && faults.some(isLostForGood)) return [repairStep(rebuild)];
   const genericSteps: Advice[] = [
     { args: ['logs', node, state === 'stopped' && runsAs.by === 'static-pod' ? 'kubelet' : name, '--tail', '30'] },
     {
@@ -82,21 +86,19 @@ export function componentRepairAdvice(
     ...(faults.length === 0
       ? genericSteps
       : faults.flatMap((fault) =>
-          hasCopy(fault) ? moveManifestBackSteps(node, component) : stepsForFault(fault, node, component),
+          hasCopy(fault) ? moveManifestBackSteps(node, component) : stepsForFault(fault, node, component, cluster),
         )),
-    ...restoreKubeletConfigSteps(node, component, details.etcd?.dataDir),
     ...manualRevertSteps(node, component),
     startTheRestStep,
   ];
 }
 
-/**
- * A command that prints one entry of a ConfigMap in kube-system. It reads etcd's data directory, so it works while etcd
- * and the API server are down.
- */
-export function storedConfigCommand(dataDir: string, configMap: string, key: string): string {
-  const sedScript = `/^ {2}${key}:/,/^ ? ?[^ ]/s/^ {4}//p`;
-  return quotedCommand`kubectl etcd snapshot get ${dataDir} configmap ${configMap} -n kube-system | sed -En ${sedScript}`;
+const kubeletConfigFile = '/var/lib/kubelet/config.yaml';
+
+/** Whether a file that kubeadm has written is gone, so that there is nothing to correct. */
+function isLostForGood(fault: ComponentFault): boolean {
+  if (fault.kind === 'manifest-missing') return fault.isHeldByRebuild !== true;
+  return fault.kind === 'file-missing' && fault.file === kubeletConfigFile;
 }
 
 /** Lists the component's configuration files, starting with any file that its error message names. */
@@ -147,7 +149,7 @@ export function manualRevertSteps(node: string, component: Component): Advice[] 
 
 type FaultOf<Kind> = Extract<ComponentFault, { kind: Kind }>;
 
-function stepsForFault(fault: ComponentFault, node: string, component: Component): Advice[] {
+function stepsForFault(fault: ComponentFault, node: string, component: Component, cluster: Cluster): Advice[] {
   const { source = 'its manifest' } = component;
   switch (fault.kind) {
     case 'manifest-missing':
@@ -161,7 +163,7 @@ function stepsForFault(fault: ComponentFault, node: string, component: Component
         },
       ];
     case 'file-invalid':
-      return stepsForInvalidFile(fault, node, component);
+      return stepsForInvalidFile(fault, node, component, cluster);
     case 'file-missing':
       return [
         {
@@ -169,7 +171,7 @@ function stepsForFault(fault: ComponentFault, node: string, component: Component
           subject: fault.file,
           note: `put ${fault.file} back, or correct --${fault.flag}${fault.file === source ? '' : ` in ${source}`}`,
         },
-        ...reissueCertificateSteps(fault.file, node),
+        ...replaceLostFileSteps(fault.file, node),
       ];
     case 'not-mounted':
       return [
@@ -264,14 +266,20 @@ function stepsForMissingManifest(fault: FaultOf<'manifest-missing'>, node: strin
   ];
 }
 
-function stepsForInvalidFile(fault: FaultOf<'file-invalid'>, node: string, component: Component): Advice[] {
+function stepsForInvalidFile(
+  fault: FaultOf<'file-invalid'>,
+  node: string,
+  component: Component,
+  cluster: Cluster,
+): Advice[] {
   const { file, line, isEmpty = false } = fault;
   const location = line === undefined ? file : `line ${line} of ${file}`;
   const correction = { on: node, note: `correct ${location}; etcd's data is not affected` };
   const canRegenerate = component.role.startsWith('kube-') && (isEmpty || file === component.source);
   if (!canRegenerate) return [correction];
   const when = isEmpty ? 'if you have no copy' : 'if you cannot, and have saved any edits that you need';
-  return [correction, { when, ...writeManifestStep(node, component) }];
+  const rebuild = rebuildInPlaceFor(cluster);
+  return [correction, { when, ...(rebuild === undefined ? writeManifestStep(node, component) : repairStep(rebuild)) }];
 }
 
 function stepsForMissingImage(fault: FaultOf<'image-missing'>, node: string, source: string): Advice[] {
@@ -345,35 +353,12 @@ function stepsToMountData(
   ];
 }
 
-/**
- * A step that reissues a lost etcd certificate or key. Other files get no step; in particular, a CA or the service
- * account key can't be regenerated.
- */
-function reissueCertificateSteps(file: string, node: string): Advice[] {
-  if (/\/pki\/(?:etcd\/(?:server|peer)|apiserver-etcd-client)\./.test(file)) {
-    return [{ when: 'if the file is lost', ...repairStep({ kind: 'renew', only: node }) }];
+/** A step for a lost file that can be replaced. A CA or the service account key can't. */
+function replaceLostFileSteps(file: string, node: string): Advice[] {
+  const when = 'if the file is lost';
+  if (file === kubeletConfigFile) {
+    return [{ when, on: node, note: 'copy the file from another node, since kubeadm gives all nodes the same one' }];
   }
-  return [];
-}
-
-function restoreKubeletConfigSteps(node: string, { faults }: Component, dataDir: string | undefined): Advice[] {
-  const [file, extractedFile] = ['/var/lib/kubelet/config.yaml', 'stored-kubelet.yaml'];
-  if (!faults.some((fault) => fault.kind === 'file-missing' && fault.file === file)) return [];
-  if (dataDir !== undefined) {
-    return [
-      {
-        when: 'if the file is lost',
-        on: node,
-        note: "read kubeadm's copy from etcd's data, then add any settings that only this node had, such as containerRuntimeEndpoint",
-        run: `${storedConfigCommand(dataDir, 'kubelet-config', 'kubelet')} ${quotedCommand`> ${extractedFile} && test -s ${extractedFile} && cp ${extractedFile} ${file}`}`,
-      },
-    ];
-  }
-  return [
-    {
-      when: 'if the file is lost',
-      on: node,
-      note: 'copy the file from another node, since kubeadm gives all nodes the same one',
-    },
-  ];
+  const isEtcdPair = /\/pki\/(?:etcd\/(?:server|peer)|apiserver-etcd-client)\./.test(file);
+  return isEtcdPair ? [{ when, ...repairStep({ kind: 'renew', only: node }) }] : [];
 }

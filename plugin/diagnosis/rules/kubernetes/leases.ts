@@ -18,7 +18,7 @@ import { formatAge } from '../../../report/units.ts';
 import { failedDependencies } from '../../clues.ts';
 import { type Finding, provenBy, type Rule } from '../../finding.ts';
 import { formerControlPlaneRule, workersDisconnectedRule } from '../workers.ts';
-import { healthReports, secondsSinceStart } from './reports.ts';
+import { healthReports, secondsSinceStart } from '../../../cluster/kubernetes-reports.ts';
 
 /**
  * How long a lease may stay expired after a component starts. A controller first waits for the old lease to run out,

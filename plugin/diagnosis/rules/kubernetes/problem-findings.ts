@@ -11,7 +11,7 @@ import { hostAndPort } from '../../../../core/base/network/url.ts';
 import { reachableNode, reachableNodes, type Cluster, type ReachableNode } from '../../../cluster/cluster.ts';
 import { componentDisplayName } from '../../../cluster/control-plane.ts';
 import { type Finding, type Findings, provenBy } from '../../finding.ts';
-import { healthReports, checksIn } from './reports.ts';
+import { healthReports, checksIn } from '../../../cluster/kubernetes-reports.ts';
 
 export function componentOn({ controlPlane }: ReachableNode, componentRole: ComponentRole): Component | undefined {
   return controlPlane?.components.find(({ role }) => role === componentRole);

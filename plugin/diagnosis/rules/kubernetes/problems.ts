@@ -8,7 +8,7 @@ import { allCertificates, certificateProblems } from '../../../cluster/certifica
 import type { Finding, Rule } from '../../finding.ts';
 import { apiEndpointDownRule } from '../control-plane/address.ts';
 import { componentOn, findingsFor } from './problem-findings.ts';
-import { healthReports, secondsSinceStart, checksIn } from './reports.ts';
+import { healthReports, secondsSinceStart, checksIn } from '../../../cluster/kubernetes-reports.ts';
 import { findMissingServerNames } from './server-names.ts';
 
 /**

@@ -8,7 +8,7 @@ import { webhookBypass, webhookPatchCommands } from '../../../../core/base/proto
 import { quotedCommand } from '../../../../core/base/text/shell.ts';
 import { type InspectedNode, type Cluster } from '../../../cluster/cluster.ts';
 import type { Finding, Rule } from '../../finding.ts';
-import { healthReports } from './reports.ts';
+import { healthReports } from '../../../cluster/kubernetes-reports.ts';
 
 type Write = TestWrite & { readonly node: string };
 

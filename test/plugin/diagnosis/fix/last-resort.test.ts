@@ -20,10 +20,19 @@ const outage = inspected([broken, broken, broken], { ofNodes });
 const resultOf = (inspection: Cluster) => ({ inspection, findings: diagnose(inspection).diagnosis.findings });
 const { repairer } = fixing();
 
-test('doctor ends with the last resort, in place of the steps by hand', async () => {
+test('doctor ends with the last resort', async () => {
   const [first] = await withLastResort(resultOf(outage), repairer);
   expect(first?.commands.at(-1)).toContain('kubectl etcd rebuild --in-place');
-  expect(first?.commands.join()).not.toContain('kubeadm init');
+});
+
+test('no rule has steps by hand for a lost manifest, unless the cluster still serves', () => {
+  const stepsFor = (cluster: Cluster) =>
+    resultOf(cluster)
+      .findings.flatMap(({ commands }) => commands)
+      .join('\n');
+  expect(stepsFor(outage)).toContain('kubectl etcd rebuild --in-place');
+  expect(stepsFor(outage)).not.toContain('kubeadm init');
+  expect(stepsFor(inspected([broken], { ofNodes: [withoutManifest] }))).toContain('kubeadm init phase etcd local');
 });
 
 test.each([

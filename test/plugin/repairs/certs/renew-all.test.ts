@@ -30,7 +30,7 @@ import { planRenew } from '../../../../plugin/repairs/certs/plan-renew.ts';
 import { filesBelow, kubeletPem, pki, writeKubeadmPki } from '../../../support/local/kubeadm-pki.ts';
 import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
 import { diagnose } from '../../diagnosis/checked.ts';
-import { exits, inspected } from '../../diagnosis/inspections.ts';
+import { exits, found, inspected, member } from '../../diagnosis/inspections.ts';
 import { nodeStateOf } from '../restore/facts.ts';
 
 let root = '';
@@ -222,6 +222,31 @@ test.each([
     expect(() => planOf(inspection)).toThrow(expect.objectContaining({ exit: 5 }));
   },
 );
+
+test("adds the names that the API server's clients have rejected, as for a certificate from another node", async () => {
+  writeKubeadmPki(root, 'cp1', 'none');
+  const { nodes, ...rest } = await inspect({ member: member(0, ['cp1']) });
+  const names = nodes[0]?.details?.controlPlane?.find(({ role }) => role === 'apiserver')?.facts?.names ?? [];
+  const login = { kind: 'login', holder: 'kube-scheduler', file: '/a', trouble: 'rejected', why: '' } as const;
+  const problems = [{ ...login, uncovered: { host: '10.0.9.9', names } }];
+  const kubernetes = { writes: [], leaders: [], checks: [{ name: 'logins', problems }] };
+  const inspection = clusterOf({ ...rest, nodes: nodes.map((node) => ({ ...node, kubernetes })) });
+  const { remedies } = found(inspection, 'api-server-names');
+  expect(remedies?.map(reportRemedy)).toEqual([{ args: ['certs', 'renew', 'cp1', '--all'] }]);
+  const plan = planOf(inspection, true, { obstacles: [] });
+  expect(String(renewalPlanLines(plan, inspection, true))).toContain('apiserver.crt gets 10.0.9.9 added');
+  await runFileSteps(plan, 'apply');
+  const { subjectAltName } = new X509Certificate(read(`${pki}/apiserver.crt`));
+  for (const name of [...names, '10.0.9.9']) expect(subjectAltName).toContain(name);
+});
+
+test("doctor advises only the last resort if the API server's certificate is lost, and no API server works", async () => {
+  writeKubeadmPki(root, 'cp1', 'none');
+  rmSync(join(root, pki, 'apiserver.crt'));
+  const advice = adviceFor(await inspect({ apiServer: undefined }));
+  expect(advice.at(-1)).toContain('kubectl etcd rebuild --in-place');
+  expect(advice.join()).not.toContain('kubeadm');
+});
 
 test('skips an API server certificate from another CA, and says so', async () => {
   writeKubeadmPki(join(root, 'other'), 'cp1', 'none');

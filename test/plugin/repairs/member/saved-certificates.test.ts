@@ -23,7 +23,7 @@ import { issueKeyPair } from '../../../../core/cluster/certificates/issue-pair.t
 import { memberProfile } from '../../../../core/cluster/operation/certificate-profile.ts';
 import { BundleSearch } from '../../../../plugin/backups/search-bundles.ts';
 import { secureCertificates } from '../../../../plugin/repairs/member/new-machine.ts';
-import { withSavedFiles } from '../../../../plugin/repairs/member/saved-certificates.ts';
+import { openClusterBundles, withSavedFiles } from '../../../../plugin/repairs/member/saved-certificates.ts';
 import { stillFits } from '../../../../plugin/repairs/restore/set-up-machines.ts';
 import { findStore } from '../../../../plugin/stores/store-connections.ts';
 import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
@@ -144,8 +144,13 @@ test.each<[what: string, node: string, address: string, backups: Backup[], paths
 });
 
 test.each<[what: string, backups: Backup[], hasWrongKey: boolean, why: RegExp]>([
-  ['no backup has the key', [afterLoss], false, /no backup has that key/],
-  ['only an unsigned backup has it', [{ ...all, isSigned: false }, afterLoss], false, /no backup has that key/],
+  ['no backup has the key', [afterLoss], false, /no store .* has a backup with that key/],
+  [
+    'only an unsigned backup has it',
+    [{ ...all, isSigned: false }, afterLoss],
+    false,
+    /no store .* has a backup with that key/,
+  ],
   ['its bundle was modified', [{ ...all, isSwapped: true }], false, /cannot read the recovery bundle of prod-20201101/],
   ["the member has another CA's key", [afterLoss], true, /^\/ssl\/ca.key on etcd2 is not the key of \/ssl\/ca.crt\n/],
 ])('the refusal says so if %s', async (_, backups, hasWrongKey, why) => {
@@ -153,6 +158,22 @@ test.each<[what: string, backups: Backup[], hasWrongKey: boolean, why: RegExp]>(
     reason: 'authority-unusable',
     why: expect.stringMatching(why) as unknown,
   });
+});
+
+test.each([
+  ['agent-unreachable', [expect.stringContaining('cannot find out which stores the cluster has')]],
+  ['not-enrolled', []],
+] as const)("tells a cluster without stores from one whose stores it can't list: %s", async (reason, failures) => {
+  await using resources = new AsyncDisposableStack();
+  const open = () => Promise.reject(new Failure({ reason, what: 'no answer' }));
+  const connection = {
+    cluster: prod,
+    nodes: [{ name: 'etcd2', addresses: [], agent: { pod: '', ready: true } }],
+    open,
+  };
+  const access = { access: join(temporaryFolder(), 'none') };
+  const sources = { environment: {}, signal, resources, access, open: () => Promise.resolve(connection) };
+  expect((await openClusterBundles(sources as never)).failures).toEqual(failures);
 });
 
 test("saved files replace the other node's and keep their owner, and a CA's key is private", async () => {

@@ -1,5 +1,5 @@
-import { type KubernetesHealth, type NodeCheck } from '../../../../core/base/protocol/kubernetes-health.ts';
-import { reachableNodes, type Cluster, type ReachableNode } from '../../../cluster/cluster.ts';
+import { type KubernetesHealth, type NodeCheck } from '../../core/base/protocol/kubernetes-health.ts';
+import { reachableNodes, type Cluster, type ReachableNode } from './cluster.ts';
 
 /**
  * Whether Kubernetes can be expected to work: etcd accepts writes, and no operation is restarting components. If not,
