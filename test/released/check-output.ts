@@ -1,6 +1,6 @@
 /** Runs the commands that need no samples, to see which fields they print. */
 import { once } from 'node:events';
-import { readdirSync, renameSync } from 'node:fs';
+import { mkdirSync, readdirSync, renameSync } from 'node:fs';
 import { createServer } from 'node:net';
 import { join } from 'node:path';
 import { nodes, metricsUrl, consent, addressOf, folderOf, ports } from './cluster.ts';
@@ -77,8 +77,12 @@ export async function withHungAgent(trial: Trial): Promise<void> {
 /** `doctor` prints `run` only for a step that isn't one of our commands, such as moving a folder back. */
 export async function withMovedData(trial: Trial): Promise<void> {
   const data = join(folderOf('n3'), 'data');
+  // Every 30 s, etcd lists these folders to purge old files, and exits if one is missing. So put empty ones there.
+  for (const name of ['snap', 'wal']) mkdirSync(join(`${data}.empty`, 'member', name), { recursive: true });
   renameSync(data, `${data}.moved`);
+  renameSync(`${data}.empty`, data);
   await trial.json('doctor', [], { codes: [1] });
+  renameSync(data, `${data}.empty`);
   renameSync(`${data}.moved`, data);
 }
 
