@@ -9,7 +9,6 @@ import type { Database } from '../data/bbolt/database.ts';
 import { scanLeaves } from '../data/bbolt/scan.ts';
 import { writeDatabase } from '../data/bbolt/write-database.ts';
 import { SnapshotHasher } from '../data/database/checksum.ts';
-import { GmacHasher, newGmacKey } from '../data/database/gmac.ts';
 import { openDatabase } from '../data/database/open-database.ts';
 import { revisionKeyBytes } from '../data/database/revision.ts';
 import { asFailure } from '../base/errors/failure.ts';
@@ -21,7 +20,7 @@ import { readFileWithReusedBuffer } from '../base/protocol/block-buffers.ts';
 import { examineSnapshot, type SnapshotFacts } from './examine.ts';
 
 /** The facts in which a compact copy differs from its original. */
-export type CompactCopyFacts = Required<Pick<SnapshotFacts, 'sizeBytes' | 'sha256' | 'gmac' | 'withoutChecksum'>>;
+export type CompactCopyFacts = Required<Pick<SnapshotFacts, 'sizeBytes' | 'sha256' | 'withoutChecksum'>>;
 
 export interface CompactionOptions {
   /** The snapshot that was examined. */
@@ -113,7 +112,7 @@ export class SnapshotCompactor {
    * @throws if the original has changed, the file can't be written, or the copy differs.
    */
   async writeCopy({ source, original, file, signal }: CompactionOptions): Promise<CompactCopyFacts> {
-    const { hashes, gmac } = await this.#writeFile(await openDatabase(source), file, signal);
+    const hashes = await this.#writeFile(await openDatabase(source), file, signal);
     await source.assertUnchanged();
     await using copy = await openFile(file);
     let checksum = 0;
@@ -127,7 +126,7 @@ export class SnapshotCompactor {
     if (revision !== original.revision || liveKeys !== original.liveKeys || checksum !== this.#liveChecksum) {
       throw new Error("the copy's data differs from the snapshot's");
     }
-    return { sizeBytes, sha256, gmac, withoutChecksum };
+    return { sizeBytes, sha256, withoutChecksum };
   }
 
   async #writeFile(database: Database, file: string, signal: AbortSignal) {
@@ -152,10 +151,10 @@ export class SnapshotCompactor {
     // Fill the next block while another thread writes this one.
     while (block.done !== true) [block] = await Promise.all([blocks.next(), writer.write(block.value)]);
     await handle.write(block.value, 0, block.value.length, 0);
-    const { trailer, ...checksums } = await computeChecksums(file, signal);
+    const { trailer, hashes } = await computeChecksums(file, signal);
     await writer.write(trailer);
     await writer.sync();
-    return checksums;
+    return hashes;
   }
 }
 
@@ -164,17 +163,14 @@ function updateLiveChecksum(checksum: number, { page, index, isLive }: ScannedRe
   return isLive ? crc32(page.bytes.subarray(page.keyStart(index), page.valueEnd(index)), checksum) : checksum;
 }
 
-/** @returns etcd's checksum of a database, and the hashes and the GMAC that the file has once it ends in that checksum. */
+/** @returns etcd's checksum of a database, and the hashes that the file has once it ends in that checksum. */
 async function computeChecksums(file: string, signal: AbortSignal) {
-  const key = newGmacKey();
-  const [hasher, gmacHasher] = [new SnapshotHasher(), new GmacHasher(key)];
-  const update = (bytes: Buffer) => {
+  const hasher = new SnapshotHasher();
+  for await (const chunk of readFileWithReusedBuffer(file)) {
     signal.throwIfAborted();
-    hasher.update(bytes);
-    gmacHasher.update(bytes);
-  };
-  for await (const chunk of readFileWithReusedBuffer(file)) update(chunk);
+    hasher.update(chunk);
+  }
   const trailer = Buffer.from(hasher.finish().sha256, 'hex');
-  update(trailer);
-  return { trailer, hashes: hasher.finish(), gmac: { key, tag: gmacHasher.digest('hex') } };
+  hasher.update(trailer);
+  return { trailer, hashes: hasher.finish() };
 }

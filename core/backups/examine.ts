@@ -1,7 +1,6 @@
 import { caIdentitiesInEtcdValue, serverInEtcdValue } from '../cluster/certificates/cluster-authorities.ts';
 import { lastSnapshotRevision } from '../data/compare/compare-snapshot.ts';
 import { damageFromError } from '../data/database/check-pages.ts';
-import { type FileGmac, newGmacKey } from '../data/database/gmac.ts';
 import { openDatabase } from '../data/database/open-database.ts';
 import { type SnapshotSummary, readSummary } from '../data/database/summary.ts';
 import { advise, refusalFailure, nothingTouched } from '../base/errors/failure.ts';
@@ -27,8 +26,6 @@ import { snapshotEtcdVersion } from './newer-etcd.ts';
 export interface SnapshotFacts extends Digest {
   /** The name shown to the user. For a fetched snapshot, its name in the store. */
   readonly file: string;
-  /** Absent if the plugin hashed the file while unpacking it. */
-  readonly gmac?: FileGmac;
   /** True if the file lacks etcd's checksum, as when it was copied from a data directory. */
   readonly withoutChecksum: boolean;
   readonly revision: number;
@@ -111,10 +108,8 @@ export async function examineSnapshot(options: ExamineOptions): Promise<Snapshot
     factCollector.add(key, page.bytes.subarray(record.valueStart, record.valueEnd));
     liveKeys.push({ key, createRevision: record.createRevision, modRevision: record.modRevision });
   });
-  const gmacKey = newGmacKey();
-  const { summary, gmacTag, ...verdict } = await verifySnapshot({
+  const { summary, ...verdict } = await verifySnapshot({
     ...options,
-    gmacKey,
     onRevisions: async (leaves) => {
       for (const leaf of leaves) scanLeaf(leaf);
       await keys?.add(liveKeys);
@@ -137,7 +132,6 @@ export async function examineSnapshot(options: ExamineOptions): Promise<Snapshot
     file: title,
     sizeBytes: verdict.sizeBytes,
     sha256: verdict.sha256,
-    ...(gmacTag === undefined ? {} : { gmac: { key: gmacKey, tag: gmacTag } }),
     withoutChecksum: verdict.trailer !== 'matches',
     revision: summary.revision,
     lastRevision: lastSnapshotRevision(summary),

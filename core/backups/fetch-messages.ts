@@ -5,7 +5,7 @@ import { pendingHelmRelease } from '../data/kubernetes/helm-releases.ts';
 import { databaseContents } from '../base/protocol/found-backups.ts';
 import { failureRecord, keyListingSource } from '../base/protocol/messages.ts';
 import { operationId } from '../base/protocol/names.ts';
-import { fileGmac, nonNegativeInt, sha256 } from '../base/protocol/values.ts';
+import { nonNegativeInt, sha256 } from '../base/protocol/values.ts';
 import { changesLine, changesQuery } from '../data/snapshot/history/changes.ts';
 import { chainCut } from '../data/snapshot/increment/chain.ts';
 import { snapshotManifest } from '../data/snapshot/manifest.ts';
@@ -55,17 +55,11 @@ export const fetchRequest = v.object({
 export type FetchRequest = v.InferOutput<typeof fetchRequest>;
 
 /** The facts in which a compact copy differs from its original. */
-export const compactCopyFacts = v.object({
-  sizeBytes: nonNegativeInt,
-  sha256,
-  gmac: fileGmac,
-  withoutChecksum: v.boolean(),
-});
+export const compactCopyFacts = v.object({ sizeBytes: nonNegativeInt, sha256, withoutChecksum: v.boolean() });
 
 const snapshotFactsSchema = v.object({
   file: v.string(),
   ...compactCopyFacts.entries,
-  gmac: v.exactOptional(fileGmac),
   revision: nonNegativeInt,
   lastRevision: nonNegativeInt,
   liveKeys: nonNegativeInt,

@@ -1,9 +1,7 @@
 import { join } from 'node:path';
 import type { FetchProgress, FetchRequest, BackupFileWithKey } from '../../../core/backups/fetch-messages.ts';
 import { type FileHashes, SnapshotHasher } from '../../../core/data/database/checksum.ts';
-import { type FileGmac, GmacHasher, newGmacKey } from '../../../core/data/database/gmac.ts';
 import { ageHeaderByteRange } from '../../../core/backups/seal/open-appendix.ts';
-import { observeChunks } from '../../../core/backups/seal/seal.ts';
 import { type FileKey, ageHeaderOf } from '../../../core/backups/seal/unseal.ts';
 import type { Store } from '../../../core/backups/store/store.ts';
 import {
@@ -34,7 +32,7 @@ export function uncompressedSizeOf(links: readonly BackupFileWithKey[]): number 
 export async function downloadBackup(
   request: Pick<FetchRequest, 'store' | 'links' | 'manifest' | 'cut'>,
   { backups, folder, emit, signal }: DownloadContext,
-): Promise<{ readonly file: string; readonly hashes: FileHashes; readonly gmac: FileGmac }> {
+): Promise<{ readonly file: string; readonly hashes: FileHashes }> {
   const { links, manifest } = request;
   await using openedStore = await backups.stores.open(request.store, signal);
   const { store } = openedStore;
@@ -45,11 +43,9 @@ export async function downloadBackup(
   const progressReporterFor = (part: FetchProgress['part']) => (doneBytes: number) =>
     emit?.({ event: 'progress', part, doneBytes, totalBytes });
   const [file, hasher] = [join(folder, 'snapshot.db'), new SnapshotHasher()];
-  const gmacKey = newGmacKey();
-  const gmacHasher = new GmacHasher(gmacKey);
   const write = (plaintext: AsyncIterable<Buffer>, part: FetchProgress['part']) =>
     writeDatabase({
-      plain: observeChunks(plaintext, (chunk) => gmacHasher.update(chunk)),
+      plain: plaintext,
       file,
       expectedBytes: totalBytes,
       host: backups,
@@ -74,7 +70,7 @@ export async function downloadBackup(
       throw chainReadFailure(link.name, error);
     });
   }
-  return { file, hashes: hasher.finish(), gmac: { key: gmacKey, tag: gmacHasher.digest('hex') } };
+  return { file, hashes: hasher.finish() };
 }
 
 export function withDecodedFileKey(link: BackupFileWithKey): BackupFileWithKey & { readonly key: FileKey | undefined } {

@@ -76,7 +76,7 @@ export class FetchedBackupCache {
     const isChain = links.length > 1;
     await using cleanup = new AsyncDisposableStack();
     const folder = await this.newFolder(uncompressedSizeOf(links) * Math.max(isChain ? 2 : 1, 1 + moreCopies), cleanup);
-    const { file, hashes, gmac } = await downloadBackup(request, { backups: this.#backups, folder, emit, signal });
+    const { file, hashes } = await downloadBackup(request, { backups: this.#backups, folder, emit, signal });
     const keys = cleanup.use(new SortedKeys(folder));
     const compactor = request.mayCompact === true ? new SnapshotCompactor() : undefined;
     await using source = await openFile(file);
@@ -106,7 +106,7 @@ export class FetchedBackupCache {
     const backup = {
       id,
       database,
-      facts: { ...examination, gmac },
+      facts: examination,
       keys,
       compact: compactor?.isWorthwhile(examination) === true ? once(() => replaceWithCopy(compactor)) : undefined,
       [Symbol.asyncDispose]: () => resources.disposeAsync(),

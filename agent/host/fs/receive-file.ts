@@ -1,22 +1,18 @@
 import { createHash } from 'node:crypto';
 import { join } from 'node:path';
-import { type FileGmac, GmacHasher } from '../../../core/data/database/gmac.ts';
 import { Failure } from '../../../core/base/errors/failure.ts';
 import type { Digest } from '../../../core/base/protocol/values.ts';
 import { AtomicFileWriter } from '../../../core/base/files/durable.ts';
 
-/**
- * Stores an incoming file, and gives it its final name only if its length and checksum match `expected`. The checksum
- * is the GMAC if one is given, and otherwise the sha256.
- */
+/** Stores an incoming file, and gives it its final name only if its length and sha256 match `expected`. */
 export async function receiveFile(
-  expected: Digest & { readonly file: string; readonly gmac?: FileGmac | undefined },
+  expected: Digest & { readonly file: string },
   bytes: AsyncIterable<Buffer>,
   { folder, node }: { readonly folder: string; readonly node: string },
   onProgress: (doneBytes: number) => void,
 ): Promise<void> {
   const path = join(folder, expected.file);
-  const hash = expected.gmac === undefined ? createHash('sha256') : new GmacHasher(expected.gmac.key);
+  const hash = createHash('sha256');
   let receivedBytes = 0;
   await using writer = await AtomicFileWriter.create({ path, partPath: `${path}.part` });
   for await (const chunk of bytes) {
@@ -29,7 +25,7 @@ export async function receiveFile(
     await pendingWrite;
     onProgress(receivedBytes);
   }
-  if (receivedBytes !== expected.sizeBytes || hash.digest('hex') !== (expected.gmac?.tag ?? expected.sha256)) {
+  if (receivedBytes !== expected.sizeBytes || hash.digest('hex') !== expected.sha256) {
     throw new Failure({
       reason: 'stream-damaged',
       what: 'the received snapshot differs from the one in the plan',

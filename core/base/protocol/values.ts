@@ -10,11 +10,6 @@ export const hexId = v.pipe(v.string(), v.regex(/^[0-9a-f]{1,16}$/));
 /** Lower-case hexadecimal. */
 export const sha256 = v.pipe(v.string(), v.regex(/^[0-9a-f]{64}$/));
 
-const hex128 = v.pipe(v.string(), v.regex(/^[0-9a-f]{32}$/));
-
-/** See core/data/database/gmac.ts. */
-export const fileGmac = v.object({ key: hex128, tag: hex128 });
-
 /** RFC 3339. */
 export const isoTimeString = v.pipe(v.string(), v.isoTimestamp('it is not a time'));
 

@@ -14,7 +14,7 @@ import { kubeadmJoinStep } from './kubeadm-join.ts';
 import { apiServerEndpoint, dataDirectories } from './locations.ts';
 import { labelsAndTaints } from './node-registration.ts';
 import { workload } from './workload.ts';
-import { absolutePath, fileGmac, nonNegativeInt, hexId, sha256 } from '../../base/protocol/values.ts';
+import { absolutePath, nonNegativeInt, hexId, sha256 } from '../../base/protocol/values.ts';
 
 /** A file in the operation's directory. */
 const operationFileName = v.pipe(v.string(), v.regex(/^[a-z0-9][a-z0-9.-]{0,60}$/));
@@ -28,11 +28,8 @@ const receiveStep = v.object({
   file: operationFileName,
   sizeBytes: nonNegativeInt,
   sha256,
-  /**
-   * The file's GMAC, computed together with `sha256`. If set, the received file is checked against the GMAC, which is
-   * much faster than SHA-256.
-   */
-  gmac: v.optional(fileGmac),
+  /** A second checksum in stored plans of 0.4.0 and earlier. `operation show` prints it, but only `sha256` is checked. */
+  gmac: v.optional(v.object({ key: v.string(), tag: v.string() })),
   from: v.optional(v.string()),
   /**
    * If true, starts copying while the `from` node is still receiving the file. If the copy fails, the `build` step

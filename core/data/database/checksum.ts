@@ -23,8 +23,6 @@ export interface FileHashes {
   readonly contentSha256: string;
   /** `absent`: judging by the size, the file has no checksum (a member's own database, or a truncated snapshot). */
   readonly trailer: 'matches' | 'differs' | 'absent';
-  /** The GMAC of the same bytes that were hashed. Set only if the caller passed a key. */
-  readonly gmacTag?: string;
 }
 
 /**

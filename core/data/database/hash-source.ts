@@ -4,10 +4,8 @@
  */
 import { on } from 'node:events';
 import { Worker } from 'node:worker_threads';
-import { omitUndefined } from '../../base/encoding/defined.ts';
 import type { RandomAccessSource, ProgressOptions } from '../../base/files/source.ts';
 import { fileHashes, SnapshotHasher, checksumTrailerBytes, type FileHashes } from './checksum.ts';
-import { gmacCipher, GmacHasher, gmacNonceBytes } from './gmac.ts';
 
 const chunkBytes = 1024 * 1024;
 
@@ -16,11 +14,10 @@ const chunkBytes = 1024 * 1024;
  * @throws any error from `source.read`, or the signal's abort reason.
  */
 export async function hashSource(
-  options: ProgressOptions & { readonly source: RandomAccessSource; readonly gmacKey?: string | undefined },
+  options: ProgressOptions & { readonly source: RandomAccessSource },
 ): Promise<FileHashes> {
-  const { source, gmacKey, onProgress, signal } = options;
+  const { source, onProgress, signal } = options;
   const hash = new SnapshotHasher();
-  const gmac = gmacKey === undefined ? undefined : new GmacHasher(gmacKey);
   // Double buffering: one buffer is hashed while the other is filled.
   const buffers = [Buffer.allocUnsafeSlow(chunkBytes), Buffer.allocUnsafeSlow(chunkBytes)];
   const readAt = (offset: number) => {
@@ -35,11 +32,10 @@ export async function hashSource(
     // Prevent an unhandled rejection. This read is awaited only in the next iteration, or never if hashing fails.
     nextChunk.catch(() => undefined);
     hash.update(chunk);
-    gmac?.update(chunk);
     onProgress?.(hash.sizeBytes, source.sizeBytes);
   }
   await nextChunk;
-  return { ...hash.finish(), ...(gmac && { gmacTag: gmac.digest('hex') }) };
+  return hash.finish();
 }
 
 /**
@@ -55,19 +51,17 @@ const progressIntervalBytes = 4 * 1024 * 1024;
  * bytes. Posts no result if a read fails.
  */
 const workerScript = `
-const { createCipheriv, createHash } = require('node:crypto');
+const { createHash } = require('node:crypto');
 const { readSync } = require('node:fs');
 const { parentPort, workerData } = require('node:worker_threads');
-const { descriptor, sizeBytes, tailBytes, chunkBytes, progressIntervalBytes, gmacKey } = workerData;
+const { descriptor, sizeBytes, tailBytes, chunkBytes, progressIntervalBytes } = workerData;
 const buffer = Buffer.allocUnsafeSlow(chunkBytes);
 const hash = createHash('sha256');
-const gmac = gmacKey && createCipheriv('${gmacCipher}', Buffer.from(gmacKey, 'hex'), Buffer.alloc(${gmacNonceBytes}));
 let offset = 0;
 function read(lengthBytes) {
   const bytesRead = readSync(descriptor, buffer, 0, lengthBytes, offset);
   if (bytesRead === 0) throw new Error('it ends at ' + offset);
   offset += bytesRead;
-  gmac?.setAAD(buffer.subarray(0, bytesRead));
   return buffer.subarray(0, bytesRead);
 }
 for (let nextReportBytes = progressIntervalBytes; offset < sizeBytes - tailBytes; ) {
@@ -80,20 +74,11 @@ const content = hash.copy().digest();
 const tail = [];
 while (offset < sizeBytes) tail.push(Buffer.from(read(sizeBytes - offset)));
 for (const bytes of tail) hash.update(bytes);
-gmac?.final();
-const gmacTag = gmac?.getAuthTag().toString('hex');
-parentPort.postMessage({ content, all: hash.digest(), tail: Buffer.concat(tail), gmacTag });
+parentPort.postMessage({ content, all: hash.digest(), tail: Buffer.concat(tail) });
 `;
 
 /** A message from the thread. */
-type WorkerMessage =
-  | number
-  | {
-      readonly content: Uint8Array;
-      readonly all: Uint8Array;
-      readonly tail: Uint8Array;
-      readonly gmacTag: string | undefined;
-    };
+type WorkerMessage = number | { readonly content: Uint8Array; readonly all: Uint8Array; readonly tail: Uint8Array };
 
 /**
  * Hashes an open file in a thread. Keep the file open until this settles.
@@ -104,25 +89,17 @@ export async function hashInThread(options: {
   readonly descriptor: number;
   /** At least 32. */
   readonly sizeBytes: number;
-  readonly gmacKey?: string | undefined;
   readonly onProgress: (doneBytes: number) => void;
   readonly signal: AbortSignal;
 }): Promise<FileHashes | undefined> {
-  const { descriptor, sizeBytes, gmacKey, onProgress, signal } = options;
+  const { descriptor, sizeBytes, onProgress, signal } = options;
   let worker: Worker | undefined;
   try {
-    worker = startThread({
-      descriptor,
-      sizeBytes,
-      tailBytes: checksumTrailerBytes,
-      chunkBytes,
-      progressIntervalBytes,
-      gmacKey,
-    });
+    worker = startThread({ descriptor, sizeBytes, tailBytes: checksumTrailerBytes, chunkBytes, progressIntervalBytes });
     const messages = on(worker, 'message', { signal, close: ['exit'] }) as AsyncIterable<[WorkerMessage]>;
     for await (const [message] of messages) {
       if (typeof message === 'number') onProgress(message);
-      else return { ...fileHashes({ sizeBytes, ...message }), ...omitUndefined({ gmacTag: message.gmacTag }) };
+      else return fileHashes({ sizeBytes, ...message });
     }
   } catch {
     // Ignore the error: returning undefined tells the caller that the thread failed.
@@ -133,7 +110,7 @@ export async function hashInThread(options: {
   return undefined;
 }
 
-function startThread(workerData: Readonly<Record<string, number | string | undefined>>): Worker {
+function startThread(workerData: Readonly<Record<string, number>>): Worker {
   return new Worker(workerScript, {
     eval: true,
     workerData,

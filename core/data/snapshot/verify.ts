@@ -44,8 +44,6 @@ export interface SnapshotVerificationResult extends Digest {
   readonly problemsNotListed: number;
   /** Whether etcd's checksum is present and matches. A member's own database file has none. */
   readonly trailer: FileHashes['trailer'];
-  /** The file's GMAC. Set if `gmacKey` was given and the caller didn't supply the hashes. */
-  readonly gmacTag?: string;
   readonly manifest: 'agrees' | 'differs' | 'absent';
   /** Undefined if the database is unreadable. */
   readonly summary: SnapshotSummary | undefined;
@@ -61,8 +59,6 @@ export interface VerifyOptions {
   readonly manifest?: SnapshotManifest | undefined;
   /** The file's hashes, if the caller computed them while writing it. Then only the pages are read. */
   readonly hashes?: FileHashes | undefined;
-  /** Also computes the file's GMAC while hashing it. */
-  readonly gmacKey?: string | undefined;
   /** Called as bytes are hashed, at most a few times per MiB. */
   readonly onProgress?: ((doneBytes: number, totalBytes: number) => void) | undefined;
   /** Called if pages remain to be checked after hashing. From then on, `onProgress` reports the page check. */
@@ -113,7 +109,6 @@ export async function verifySnapshot(options: VerifyOptions): Promise<SnapshotVe
     trailer: hashes.trailer,
     sizeBytes: hashes.sizeBytes,
     sha256: hashes.sha256,
-    ...omitUndefined({ gmacTag: hashes.gmacTag }),
     manifest: manifest === undefined ? 'absent' : manifestStatus,
     summary,
     checked,
@@ -127,7 +122,7 @@ export async function verifySnapshot(options: VerifyOptions): Promise<SnapshotVe
 async function hashAndCheckPages(
   options: VerifyOptions,
 ): Promise<{ readonly hashes: FileHashes; readonly walk: PageCheckResult }> {
-  const { source, gmacKey, onProgress, onPages, minParallelHashBytes = hashInThreadMinBytes } = options;
+  const { source, onProgress, onPages, minParallelHashBytes = hashInThreadMinBytes } = options;
   const { descriptor, sizeBytes } = source;
   if (options.hashes?.sizeBytes === sizeBytes) {
     return { hashes: options.hashes, walk: await checkPages({ ...options, onPages: onPages ?? (() => undefined) }) };
@@ -141,7 +136,6 @@ async function hashAndCheckPages(
   const hashPromise = hashInThread({
     descriptor,
     sizeBytes,
-    gmacKey,
     signal,
     onProgress: (doneBytes) => onProgress?.(doneBytes, sizeBytes),
   });

@@ -196,7 +196,7 @@ function preparationPhases(
   identity: ClusterIdentity,
 ): Phase[] {
   const { snapshot, uploadNode, isFetched = false } = input;
-  const { sizeBytes, sha256, gmac } = snapshot;
+  const { sizeBytes, sha256 } = snapshot;
   const otherNodes = nodes.filter(({ name }) => name !== uploadNode);
   const isSharedBuild = otherNodes.length > 0 && sizeBytes >= minSharedBuildBytes;
   const copiesDuringUpload = isSharedBuild && !isFetched;
@@ -204,7 +204,7 @@ function preparationPhases(
     nodes,
     isSharedBuild ? (otherNodes.at(-1)?.name ?? uploadNode) : uploadNode,
   );
-  const receiveStep = { kind: 'receive', file: snapshotFile, sizeBytes, sha256, ...omitUndefined({ gmac }) } as const;
+  const receiveStep = { kind: 'receive', file: snapshotFile, sizeBytes, sha256 } as const;
   const safeguardSteps = ({ name, places }: RestorableNode): Step[] =>
     safeguardNodes.has(name)
       ? [{ kind: 'safeguard', file: safetySnapshotFile, places: operationDirectories(input.id, places) }]

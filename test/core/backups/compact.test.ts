@@ -96,12 +96,11 @@ test.each(['etcd34', 'etcd35', 'kubernetes'] as const)(
   async (name) => {
     const original = await readFixture(name);
     const { facts, copy } = await compact(original);
-    expect(await verifySnapshot({ source: inMemory(copy), gmacKey: facts.gmac.key })).toMatchObject({
+    expect(await verifySnapshot({ source: inMemory(copy) })).toMatchObject({
       sound: true,
       trailer: 'matches',
       sizeBytes: facts.sizeBytes,
       sha256: facts.sha256,
-      gmacTag: facts.gmac.tag,
     });
     const isOther = (bucket: string) => bucket !== 'key';
     expect(await readRecords(copy, isOther)).toEqual(await readRecords(original, isOther));

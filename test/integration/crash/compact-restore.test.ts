@@ -1,5 +1,5 @@
 /** Restores a snapshot that is mostly history, from a store and from a file. */
-import { mkdirSync, readFileSync, readdirSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readdirSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, beforeAll, beforeEach, expect, jest, test } from '@jest/globals';
 import { generateIdentity, identityToRecipient } from 'age-encryption';
@@ -51,14 +51,11 @@ beforeAll(async () => {
 afterAll(() => scene.close());
 beforeEach(() => put('/later', 'x'));
 
-test('a node compacts the backup that it has fetched, and the others check it by GMAC', async () => {
+test('a node compacts the backup that it has fetched', async () => {
   // With no temporary directory, the plugin would fail if it fetched the backup itself.
   const environment = { ...scene.cluster.environment, TMPDIR: join(scene.work, 'none') };
   expectCode(await runPlugin([...fromStore(), ...consent], { environment, cwd: scene.work }), 0);
   await expectCompactData();
-  const [id = ''] = scene.operationsOn('n1');
-  const plan = readFileSync(join(scene.folder('n1'), 'state/operations', id, 'plan.json'), 'utf8');
-  expect(plan.match(/"gmac"/g)).toHaveLength(3);
 });
 
 testAll('this machine compacts a file', async () => {

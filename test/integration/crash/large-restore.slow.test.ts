@@ -77,12 +77,6 @@ test('builds once, and saves the current data meanwhile', () => {
   expect(keys.length).toBeGreaterThan(500);
 });
 
-test('the plan gives every node a GMAC to check the upload against', () => {
-  const [id = ''] = scene.operationsOn('n1');
-  const file = join(stateOf('n1'), 'operations', id, 'plan.json');
-  expect(readFileSync(file, 'utf8').match(/"gmac"/g)).toHaveLength(3);
-});
-
 test('a node fetches an encrypted backup, and no key is written anywhere', async () => {
   const ran = await withoutDisk([...fromStore(), '-o', 'json']);
   await expectRestored(ran);

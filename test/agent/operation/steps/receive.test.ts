@@ -2,12 +2,12 @@ import { beforeEach, describe, expect, jest, test } from '@jest/globals';
 import { createHash } from 'node:crypto';
 import { existsSync, mkdirSync, readdirSync, readFileSync, renameSync, statSync, writeFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
+import * as v from 'valibot';
 import { receiveFile } from '../../../../agent/host/fs/receive-file.ts';
 import { ReceivedFileHashes } from '../../../../agent/operation/received-file-hashes.ts';
 import { receiveSnapshotStep } from '../../../../agent/operation/steps/receive.ts';
 import type { StepContext } from '../../../../agent/operation/steps/step.ts';
-import { examineSnapshot } from '../../../../core/backups/examine.ts';
-import { inMemorySource } from '../../../../core/base/files/source.ts';
+import { step as stepSchema } from '../../../../core/cluster/operation/steps.ts';
 import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
 
 const snapshot = readFileSync(resolve(import.meta.dirname, '../../../core/data/snapshot/fixtures/etcd-3.5.db'));
@@ -63,20 +63,11 @@ describe('receiveFile', () => {
     expect(existsSync(join(folder, 'snapshot.db'))).toBe(false);
   });
 
-  test("accepts only the examined bytes if the step has the examination's GMAC", async () => {
-    const examine = () =>
-      examineSnapshot({
-        source: inMemorySource('x.db', snapshot),
-        title: 'x.db',
-        signal: new AbortController().signal,
-      });
-    const { gmac } = await examine();
-    expect((await examine()).gmac?.key).not.toBe(gmac?.key);
-    // A wrong sha256 shows that the GMAC decides.
-    const receive = (bytes: Buffer) =>
-      receiveFile({ ...step, sha256: '', gmac }, sent(bytes), { folder, node: 'n1' }, () => undefined);
+  test('checks the sha256 of a step that 0.4.0 stored with a GMAC', async () => {
+    const stored = v.parse(stepSchema, { ...step, gmac: { key: 'a'.repeat(32), tag: 'b'.repeat(32) } });
+    if (stored.kind !== 'receive') throw new Error(`the step was read as ${stored.kind}`);
+    const receive = (bytes: Buffer) => receiveFile(stored, sent(bytes), { folder, node: 'n1' }, () => undefined);
     await expect(receive(flipped(snapshot))).rejects.toMatchObject({ reason: 'stream-damaged' });
-    expect(existsSync(join(folder, 'snapshot.db'))).toBe(false);
     await receive(snapshot);
     expect(readFileSync(join(folder, 'snapshot.db')).equals(snapshot)).toBe(true);
   });

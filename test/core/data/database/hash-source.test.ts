@@ -1,14 +1,12 @@
 import { createHash } from 'node:crypto';
 import { open } from 'node:fs/promises';
 import { describe, expect, test } from '@jest/globals';
-import { newGmacKey } from '../../../../core/data/database/gmac.ts';
 import { hashInThread, hashSource } from '../../../../core/data/database/hash-source.ts';
 import { openFile } from '../../../../core/base/files/source.ts';
 import { SeededRandom } from '../../../bench/seeded-random.ts';
 import { temporaryFile } from '../snapshot/fixtures/fixtures.ts';
 
 const mebibyte = 1024 * 1024;
-const gmacKey = newGmacKey();
 const never = new AbortController().signal;
 
 describe('hashing in a worker thread', () => {
@@ -26,12 +24,10 @@ describe('hashing in a worker thread', () => {
       const hashes = await hashInThread({
         descriptor: source.descriptor ?? -1,
         sizeBytes,
-        gmacKey,
         signal: never,
         onProgress: (done) => seen.push(done),
       });
-      expect(hashes).toEqual(await hashSource({ source, gmacKey }));
-      expect(hashes?.gmacTag).toHaveLength(32);
+      expect(hashes).toEqual(await hashSource({ source }));
       expect(hashes).toMatchObject({ sizeBytes, sha256: createHash('sha256').update(bytes).digest('hex') });
       expect(seen).toEqual(sizeBytes > 9 * mebibyte ? [4 * mebibyte, 8 * mebibyte] : []);
     },

@@ -184,13 +184,6 @@ describe('phases', () => {
     expect(stepsOf(plan, 'safeguard')).toHaveLength(1);
   });
 
-  test('gives every node the GMAC', () => {
-    const gmac = { key: 'a'.repeat(32), tag: 'b'.repeat(32) };
-    const input = factsOf(three);
-    const plan = v.parse(planSchema, planRestore({ ...input, snapshot: { ...input.snapshot, gmac } }));
-    expect(stepsOf(plan, 'receive').map(({ does }) => does.gmac)).toEqual([gmac, gmac, gmac]);
-  });
-
   test('gives etcd a grace period, but not the control plane', () => {
     const graces = stepsOf(planRestore(factsOf(three)), 'stop').map(({ does }) => does.graceSeconds);
     expect(graces).toEqual([0, 0, 0, 1, 1, 1]);
