@@ -102,10 +102,12 @@ export async function connectToKubeconfigCluster(
     // Compare the UIDs, because a rebuilt cluster may have the same API server address as the cluster in the access
     // file.
     const isSameCluster = accessFile.access.cluster.uid === discovery.uid;
+    const bypassesExec = withExecBypass !== undefined && isSameCluster;
     return {
       ...(await named(open)),
       ...(isAdmin ? { openDirect } : {}),
-      open: withConnectionReuse(withExecBypass !== undefined && isSameCluster ? withExecBypass(open) : open),
+      skipsExec: bypassesExec,
+      open: withConnectionReuse(bypassesExec ? withExecBypass(open) : open),
     };
   } catch (error) {
     signal.throwIfAborted();

@@ -45,7 +45,7 @@ export function preconnectToAgents(
 }
 
 /** Whether the API server would let the user exec into the agents' pods. */
-export async function canExecIntoAgentPods(config: KubeConfig, signal: AbortSignal): Promise<boolean> {
+async function canExecIntoAgentPods(config: KubeConfig, signal: AbortSignal): Promise<boolean> {
   const resourceAttributes = { namespace: agentNamespace, verb: 'create', resource: 'pods', subresource: 'exec' };
   const body = Buffer.from(
     JSON.stringify({
