@@ -38,6 +38,8 @@ test("restoring another cluster's snapshot gives this cluster the other cluster'
   await savedAs('other', other);
   expect(await restore('first')).toEqual({ code: 0, uid: first, reason: undefined });
   expect(await restore('other')).toEqual({ code: 5, uid: first, reason: 'another cluster' });
+  const plan = await scene.plugin('restore', 'other.db', '--different-cluster', other, '--dry-run');
+  expect(plan.stdout).toMatch(/Loses: +the other cluster that etcd serves now/);
   expect(await restore('other', '--different-cluster', other)).toEqual({ code: 0, uid: other, reason: undefined });
   expect(await restore('other', '--different-cluster', other)).toEqual({
     code: 5,

@@ -171,6 +171,13 @@ describe('the kubelet', () => {
     expect(text).toMatch(/maxPods: 77\ncgroupDriver: systemd\n[^]*failSwapOn: false/);
   });
 
+  test.each([false, true])('has its checkpoints set aside, unless it works: %s', (works) => {
+    const checkpoint = '/var/lib/kubelet/allocated_pods_state';
+    const remains = remainsWith({ files: filesOf({ [checkpoint]: '{' }), kubelet: { ...kubelet, works } });
+    const changes = kubeletSettings(remains, cluster);
+    expect([changes.has(checkpoint), changes.get(checkpoint)]).toEqual([!works, undefined]);
+  });
+
   test('loses only the flags that it rejects', () => {
     const files = filesOf({ '/etc/default/kubelet': 'KUBELET_EXTRA_ARGS="--network-plugin=cni --v=2"\n' });
     const text = textOf({ files, kubelet: { ...kubelet, rejectedFlags: ['network-plugin'] } }, '/etc/default/kubelet');
