@@ -61,7 +61,12 @@ function jsonSections<Field>(text: string, names: NameTable<Field>): SettingsSec
 
 function yamlSections<Field>(text: string, names: NameTable<Field>): SettingsSection<Field>[] {
   // The failsafe schema leaves every value a string, so that a key such as 0123 isn't turned into a number.
-  const documents = parseAllDocuments(text, { schema: 'failsafe', uniqueKeys: false, logLevel: 'silent' });
+  const documents = parseAllDocuments(text, {
+    schema: 'failsafe',
+    uniqueKeys: false,
+    prettyErrors: false,
+    logLevel: 'silent',
+  });
   // YAML would take a {{ template }} for a map, and we wouldn't notice the placeholder.
   if (documents.some(({ errors }) => errors.length > 0) || /:\s+\{\{/.test(text)) return [];
   const relevantDocuments = documents.map((document) => documentSections(document.toJS(), names)).filter(hasKnownName);
@@ -148,6 +153,8 @@ const assignmentPrefixPattern = /^(?:export\s+|declare\s+-x\s+|set\s+"?|\$env:)/
  * they cut a value at any #, which passwords may contain.
  */
 function readIni(text: string): { readonly assignments: Assignment[]; readonly brokenHeaderLine: number | undefined } {
+  // No header is this long, and the parser would take seconds to find that out.
+  if (/^[ \t]*\[.{1000}/m.test(text)) return { assignments: [], brokenHeaderLine: undefined };
   const assignments: Assignment[] = [];
   const options: IParseConfig = {
     comment: ['#', ';', '//'],

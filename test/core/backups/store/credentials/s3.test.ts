@@ -267,6 +267,7 @@ test.each<[string, Input, string]>([
   ],
   ['a profile with both keys and a role', `[default]\nrole_arn = x\n${profile}`, 'role_arn'],
   ['truncated JSON', `{"AccessKeyId": "AK", "SecretAccessKey": "${secret}`, example],
+  ['a header of 2,000 characters', `[${'a'.repeat(2_000)}]\n${profile}`, example],
   ['two words', `AK ${secret}`, example],
   ['a key pair with a colon', `AK:${secret}`, example],
   ['XML', `<AccessKeyId>AK</AccessKeyId><SecretAccessKey>${secret}</SecretAccessKey>`, example],
