@@ -130,7 +130,7 @@ export class RemoteSession extends AgentSession {
   }
 
   async assertSameProtocol(signal: AbortSignal): Promise<void> {
-    const agent = await Promise.race([this.#connection.protocol, aborted(signal, this)]);
+    const agent = await Promise.race([this.#connection.protocol, aborted(signal, this).then(() => undefined)]);
     if (agent === undefined) throw this.#rootCause(new Error('it is closed'), signal);
     assertSameProtocol({ agent, caller: protocolNumber }, this.node);
   }

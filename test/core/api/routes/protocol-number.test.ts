@@ -66,6 +66,12 @@ test.each(cases)('a plugin whose agent announces no number, on %s', async (_, en
   expect(received).toHaveLength(isAllowed ? 1 : 0);
 });
 
+test("an agent that doesn't answer is not taken for one of another protocol", async () => {
+  const [near] = duplexPair();
+  using session = new RemoteSession(near, 'cp1');
+  await expect(session.assertSameProtocol(AbortSignal.timeout(10))).rejects.toMatchObject({ name: 'TimeoutError' });
+});
+
 test.each(cases)('an agent whose peer announces no number, on %s', async (_, endpoint, isAllowed) => {
   const { server: http2, received } = silentAgent();
   const authority = createCertificateAuthority({ clusterName: 'x' });
