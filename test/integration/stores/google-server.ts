@@ -29,8 +29,8 @@ export interface GoogleServer {
   readonly endpoint: string;
   /** The headers of every request. */
   readonly asked: IncomingHttpHeaders[];
-  /** The base URL for upload sessions. Set it when a proxy is in front of the server. */
-  seenAs: string;
+  /** For each of the next chunks of an upload, how many of its new bytes are stored. */
+  storesOnly: (number | undefined)[];
   stop(): Promise<void>;
 }
 
@@ -71,17 +71,21 @@ export async function startGoogleServer(
   };
 
   /**
-   * Continues an upload. `range` is `bytes FROM-TO/TOTAL`, or has `*` instead of FROM-TO to ask how much has arrived.
+   * Continues an upload. `range` is `bytes FROM-TO/TOTAL`. A `*` for TO means that the body is the rest of the object.
    */
   const upload = (id: string, range: string, body: Buffer, answer: ServerResponse) => {
     const session = sessions.get(id);
     if (session === undefined) throw new Refusal(404, 'Not Found');
-    const [, from, total = '*'] = /^bytes (?:\*|(\d+)-\d+)\/(\d+|\*)$/.exec(range) ?? [];
+    const [, from, to, givenTotal] = /^bytes (\d+)-(\d+|\*)\/(\d+|\*)$/.exec(range) ?? [];
+    if (from === undefined) throw new Refusal(400, 'Failed to parse Content-Range header.');
+    const total = to === '*' ? String(Number(from) + body.length) : givenTotal;
     const has = () => session.pieces.reduce((sum, piece) => sum + piece.length, 0);
-    if (from !== undefined && session.made === undefined) {
-      if (Number(from) !== has()) throw new Refusal(503, 'not where this upload is');
+    if (session.made === undefined) {
+      if (Number(from) > has()) throw new Refusal(503, 'not where this upload is');
       if (total === '*' && body.length % (256 * 1024) !== 0) throw new Refusal(400, 'no multiple of 256 KiB');
-      session.pieces.push(body);
+      // Google ignores the bytes that it already has.
+      const newBytes = body.subarray(has() - Number(from));
+      session.pieces.push(newBytes.subarray(0, google.storesOnly.shift()));
     }
     if (session.made === undefined && total === String(has())) {
       requireNew(session);
@@ -145,7 +149,9 @@ export async function startGoogleServer(
       requireNew(session);
       const made = randomUUID();
       sessions.set(made, session);
-      answer.writeHead(200, { location: `${google.seenAs}${pathname}?uploadType=resumable&upload_id=${made}` }).end();
+      answer
+        .writeHead(200, { location: `http://${headers.host ?? ''}${pathname}?uploadType=resumable&upload_id=${made}` })
+        .end();
     } else if (method === 'DELETE') {
       found(key);
       objects.delete(key);
@@ -165,7 +171,7 @@ export async function startGoogleServer(
     server.closeAllConnections();
     await new Promise((resolve) => server.close(resolve));
   };
-  const google: GoogleServer = { endpoint, asked, seenAs: endpoint, stop };
+  const google: GoogleServer = { endpoint, asked, storesOnly: [], stop };
   return google;
 }
 

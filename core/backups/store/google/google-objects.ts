@@ -1,18 +1,21 @@
-import type { IncomingMessage } from 'node:http';
-import { text } from 'node:stream/consumers';
+import { once } from 'node:events';
+import type { Writable } from 'node:stream';
+import { finished } from 'node:stream/promises';
+import type { File, GetFilesOptions, GetFilesResponse } from '@google-cloud/storage';
 import * as v from 'valibot';
+import { raceAbort } from '../../../base/async/abort.ts';
 import { Failure } from '../../../base/errors/failure.ts';
-import { isConnectionError } from '../../../base/errors/system-errors.ts';
 import { tryCreateMd5Hash } from '../md5.ts';
 import { noResponseFailure } from '../connection-failure.ts';
 import type { BeginUploadOptions, ObjectMetadata, ObjectService, ObjectUpload } from '../objects/object-store.ts';
-import { isServerBusyStatus, serviceFailure } from '../objects/refusal.ts';
+import { serviceFailure } from '../objects/refusal.ts';
 import type { RangeReadResponse, RangeReadRequest } from '../read-with-resume.ts';
 import { RetryPolicy } from '../retry-policy.ts';
 import type { UploadPart, MultipartResult } from '../send-in-parts.ts';
 import { unclassifiedStoreFailure, storeInterruptedFailure } from '../store-failure.ts';
 import type { NameRange, StoredFile } from '../store.ts';
-import { sendGoogleRequest, type GoogleRequest, type GoogleSession } from './google-session.ts';
+import type { GoogleSession } from './google-session.ts';
+import { GoogleErrorResponse, GoogleTransport } from './google-transport.ts';
 
 const sizeSchema = v.pipe(v.string(), v.digits(), v.transform(Number));
 const timestampSchema = v.pipe(
@@ -25,14 +28,15 @@ const objectResponseSchema = v.object({
   timeCreated: timestampSchema,
   metadata: v.optional(v.record(v.string(), v.string()), {}),
 });
-const listResponseSchema = v.object({
-  items: v.optional(v.array(objectResponseSchema), []),
-  nextPageToken: v.optional(v.string()),
-});
-const errorResponseSchema = v.object({ error: v.object({ message: v.string() }) });
+const downloadResponseSchema = v.object({ 'content-length': sizeSchema, 'x-goog-generation': v.string() });
 
-/** Objects under a prefix of a bucket, through the JSON API: https://cloud.google.com/storage/docs/json_api/v1. */
-export class GoogleObjectService implements ObjectService, GoogleApi {
+const cleanupTimeoutMs = 10_000;
+
+/** The metadata key that holds an object's write id. */
+const writeIdMetadataKey = 'kubectl-etcd-write';
+
+/** Objects under a prefix of a bucket. */
+export class GoogleObjectService implements ObjectService {
   readonly url: string;
   readonly #session: GoogleSession;
   readonly #retryPolicy = new RetryPolicy();
@@ -44,36 +48,28 @@ export class GoogleObjectService implements ObjectService, GoogleApi {
 
   async *list(signal: AbortSignal, range?: NameRange): AsyncGenerator<StoredFile> {
     const { prefix } = this.#session;
-    const fields = 'items(name,size,timeCreated),nextPageToken';
-    for (let pageToken: string | undefined = ''; pageToken !== undefined;) {
-      const query: URLSearchParams = new URLSearchParams({
-        delimiter: '/',
-        prefix,
-        fields,
-        ...(range && { startOffset: `${prefix}${range.from}`, endOffset: `${prefix}${range.before}` }),
-        ...(pageToken === '' ? {} : { pageToken }),
-      });
-      const request = { method: 'GET', url: `${this.bucketPath}/o?${query.toString()}` };
-      const page: v.InferOutput<typeof listResponseSchema> = v.parse(
-        listResponseSchema,
-        JSON.parse(await text(await this.send(request, signal))),
-      );
-      for (const { name, size: sizeBytes, timeCreated: modifiedAt } of page.items) {
-        yield { name: name.slice(prefix.length), sizeBytes, modifiedAt };
+    const bucket = this.#transport(signal).openBucket();
+    let query: GetFilesOptions | null = {
+      autoPaginate: false,
+      delimiter: '/',
+      prefix,
+      fields: 'items(name,size,timeCreated),nextPageToken',
+      ...(range && { startOffset: `${prefix}${range.from}`, endOffset: `${prefix}${range.before}` }),
+    };
+    while (query !== null) {
+      const page: GetFilesResponse = await bucket.getFiles(query);
+      for (const { name, size, timeCreated } of v.parse(v.array(objectResponseSchema), page[0])) {
+        yield { name: name.slice(prefix.length), sizeBytes: size, modifiedAt: timeCreated };
       }
-      pageToken = page.nextPageToken;
+      query = page[1];
     }
   }
 
   async inspect(name: string, signal: AbortSignal): Promise<ObjectMetadata | undefined> {
     try {
-      const response = await this.send({ method: 'GET', url: this.#path(name) }, signal);
-      const {
-        size: sizeBytes,
-        timeCreated: modifiedAt,
-        metadata,
-      } = v.parse(objectResponseSchema, JSON.parse(await text(response)));
-      return { name, sizeBytes, modifiedAt, writeId: metadata[writeIdMetadataKey] };
+      const [object] = await this.#file(name, signal).getMetadata();
+      const { size, timeCreated, metadata } = v.parse(objectResponseSchema, object);
+      return { name, sizeBytes: size, modifiedAt: timeCreated, writeId: metadata[writeIdMetadataKey] };
     } catch (error) {
       if (isObjectMissing(error)) return undefined;
       throw error;
@@ -85,17 +81,16 @@ export class GoogleObjectService implements ObjectService, GoogleApi {
     { offset, endBytes, version }: RangeReadRequest,
     signal: AbortSignal,
   ): Promise<RangeReadResponse | 'nothing'> {
-    const rangeHeaders =
-      offset > 0 || endBytes !== undefined
-        ? { range: `bytes=${offset}-${endBytes === undefined ? '' : endBytes - 1}` }
-        : {};
-    const generation = version === undefined ? '' : `&generation=${version}`;
-    const url = `/download${this.#path(name)}?alt=media${generation}`;
+    const range = { ...(offset > 0 && { start: offset }), ...(endBytes !== undefined && { end: endBytes - 1 }) };
     try {
-      const body = await this.send({ method: 'GET', url, headers: rangeHeaders }, signal);
-      const { 'content-length': length, 'x-goog-generation': responseGeneration } = body.headers;
-      if (length === undefined) throw new Error('the answer has no length');
-      return { version: String(responseGeneration), sizeBytes: Number(length), body };
+      const file = this.#file(name, signal, version);
+      // A backup has a checksum of its own, and the library's is computed in slow JavaScript.
+      const body = file.createReadStream({ ...range, validation: false, decompress: false });
+      // The request starts with the first read. The reader still gets an error that comes before it is ready.
+      body.on('error', () => undefined).read(0);
+      const [response] = (await once(body, 'response')) as [Response];
+      const headers = v.parse(downloadResponseSchema, Object.fromEntries(response.headers));
+      return { version: headers['x-goog-generation'], sizeBytes: headers['content-length'], body };
     } catch (error) {
       // 416: the range starts past the end of the file.
       if (this.statusOf(error) === 416) return 'nothing';
@@ -104,12 +99,18 @@ export class GoogleObjectService implements ObjectService, GoogleApi {
   }
 
   beginUpload(name: string, options: BeginUploadOptions): ObjectUpload {
-    return new ResumableUpload(this, `${this.#session.prefix}${name}`, options);
+    return new ResumableUpload({
+      ...options,
+      url: this.url,
+      openFile: (signal) => this.#file(name, signal),
+      // The library has no method for this.
+      discard: (url) => this.#transport(AbortSignal.timeout(cleanupTimeoutMs)).requestOnce({ method: 'DELETE', url }),
+    });
   }
 
   async delete(name: string, signal: AbortSignal): Promise<void> {
     try {
-      (await this.send({ method: 'DELETE', url: this.#path(name) }, signal)).resume();
+      await this.#file(name, signal).delete();
     } catch (error) {
       if (!isObjectMissing(error)) throw error;
     }
@@ -135,37 +136,13 @@ export class GoogleObjectService implements ObjectService, GoogleApi {
     this.#session.agent.destroy();
   }
 
-  get bucketPath(): string {
-    return `/storage/v1/b/${encodeURIComponent(this.#session.bucket)}`;
+  #transport(signal: AbortSignal): GoogleTransport {
+    return new GoogleTransport(this.#session, this.#retryPolicy, signal);
   }
 
-  /** Sends a request, retrying transient failures. @throws {GoogleErrorResponse} for status 400 and above. */
-  async send(request: GoogleRequest, signal: AbortSignal): Promise<IncomingMessage> {
-    return await this.withRetries(() => this.sendOnce(request, signal), signal);
-  }
-
-  async withRetries<Result>(request: () => Promise<Result>, signal: AbortSignal): Promise<Result> {
-    const isTransient = (error: unknown) => isConnectionError(error) || isServerBusyStatus(this.statusOf(error));
-    return await this.#retryPolicy.run(request, isTransient, signal);
-  }
-
-  async sendOnce(request: GoogleRequest, signal: AbortSignal): Promise<IncomingMessage> {
-    const reply = await sendGoogleRequest(this.#session, request, signal);
-    const { statusCode = 0 } = reply;
-    if (statusCode < 400) return reply;
-    throw new GoogleErrorResponse(statusCode, parseErrorMessage(await text(reply)));
-  }
-
-  #path(name: string): string {
-    return `${this.bucketPath}/o/${encodeURIComponent(`${this.#session.prefix}${name}`)}`;
-  }
-}
-
-function parseErrorMessage(body: string): string {
-  try {
-    return v.parse(errorResponseSchema, JSON.parse(body)).error.message;
-  } catch {
-    return body.slice(0, 200);
+  #file(name: string, signal: AbortSignal, generation?: string): File {
+    const bucket = this.#transport(signal).openBucket();
+    return bucket.file(`${this.#session.prefix}${name}`, generation === undefined ? {} : { generation });
   }
 }
 
@@ -174,154 +151,78 @@ function isObjectMissing(error: unknown): boolean {
   return error instanceof GoogleErrorResponse && error.status === 404 && !/bucket does not exist/i.test(error.message);
 }
 
-const cleanupTimeoutMs = 10_000;
-const uploadResponseSchema = v.object({ size: v.string(), md5Hash: v.optional(v.string()) });
+/** The most bytes that one request sends, and that a retry repeats. Google requires a multiple of 256 KiB. */
+const chunkBytes = 16 * 1024 ** 2;
+const uploadResponseSchema = v.object({ size: v.number(), md5Hash: v.optional(v.string()) });
 
-/**
- * Sends parts sequentially, as Google requires, while the next is being filled:
- * https://cloud.google.com/storage/docs/performing-resumable-uploads. The object appears with the last part. Google
- * discards unfinished uploads after a week.
- */
+interface UploadOptions extends BeginUploadOptions {
+  /** The store's URL, for messages. */
+  readonly url: string;
+  readonly openFile: (signal: AbortSignal) => File;
+  readonly discard: (uploadUrl: string) => Promise<unknown>;
+}
+
+/** The object appears with the last chunk. Google discards unfinished uploads after a week. */
 class ResumableUpload implements ObjectUpload {
-  /** Google requires the part size to be a multiple of 256 KiB. */
-  readonly partBytes = 16 * 1024 ** 2;
+  readonly partBytes = 4 * 1024 ** 2;
   readonly bufferCount = 2;
-  readonly #api: GoogleApi;
-  readonly #key: string;
-  readonly #options: BeginUploadOptions;
+  readonly #options: UploadOptions;
+  readonly #requests = new AbortController();
+  readonly #file: File;
   readonly #md5 = tryCreateMd5Hash();
-  #previousPart: Promise<void> = Promise.resolve();
+  #upload: { readonly stream: Writable; readonly done: Promise<void> } | undefined;
   /** The upload URL grants write access, so keep it out of errors. */
   #uploadUrl: string | undefined;
-  #isChecksumVerified = false;
 
-  constructor(api: GoogleApi, key: string, options: BeginUploadOptions) {
-    this.#api = api;
-    this.#key = key;
+  constructor(options: UploadOptions) {
     this.#options = options;
+    this.#file = options.openFile(this.#requests.signal);
   }
 
-  send(part: UploadPart, signal: AbortSignal): Promise<void> {
-    // Chain the promises instead of using a SerialQueue, so that a failed part also fails all later parts. Sending
-    // those would leave a gap in the object.
-    this.#previousPart = this.#previousPart.then(() => this.#sendNow(part, signal));
-    return this.#previousPart;
+  async send({ body }: UploadPart, signal: AbortSignal): Promise<void> {
+    const { stream, done } = (this.#upload ??= this.#begin({ chunkSize: chunkBytes }));
+    this.#md5?.update(body);
+    // Copy the part, because its buffer is reused while the library collects a chunk. A failure is reported by `done`.
+    const written = new Promise<void>((resolve) => stream.write(Buffer.from(body), (error) => error ?? resolve()));
+    await raceAbort(Promise.race([written, done]), signal);
   }
 
-  async finish({ singlePart }: MultipartResult): Promise<boolean> {
-    if (singlePart !== undefined) {
-      await this.#sendNow({ number: 1, body: singlePart, isLast: true }, this.#options.signal);
+  async finish({ singlePart, sizeBytes }: MultipartResult): Promise<boolean> {
+    const { url, signal } = this.#options;
+    if (singlePart?.length) await this.send({ number: 1, body: singlePart, isLast: true }, signal);
+    // With a chunk size, the library would send an invalid range for an empty file.
+    const { stream, done } = (this.#upload ??= this.#begin({}));
+    stream.end();
+    await raceAbort(done, signal);
+    const { size, md5Hash } = v.parse(uploadResponseSchema, this.#file.metadata);
+    if (size !== sizeBytes) {
+      throw unclassifiedStoreFailure(url, 'write to', new Error(`${sizeBytes} bytes were sent, and it has ${size}`));
     }
-    return this.#isChecksumVerified;
+    return md5Hash !== undefined && this.#md5?.digest('base64') === md5Hash;
   }
 
   async abort(): Promise<void> {
-    if (this.#uploadUrl === undefined) return;
-    const signal = AbortSignal.timeout(cleanupTimeoutMs);
-    await this.#api.sendOnce({ method: 'DELETE', url: this.#uploadUrl }, signal).catch(() => undefined);
+    this.#requests.abort();
+    this.#upload?.stream.destroy();
+    if (this.#uploadUrl !== undefined) await this.#options.discard(this.#uploadUrl).catch(() => undefined);
   }
 
-  async #sendNow({ number, body, isLast }: UploadPart, signal: AbortSignal): Promise<void> {
-    this.#uploadUrl ??= await this.#begin(signal);
-    this.#md5?.update(body);
-    const startBytes = (number - 1) * this.partBytes;
-    const endBytes = startBytes + body.length;
-    const total = isLast ? String(endBytes) : '*';
-    let offset = startBytes;
-    /** False after a lost response: we must then ask Google how much it received. */
-    let isOffsetKnown = true;
-    while (offset < endBytes || isLast) {
-      const reply = await this.#api.withRetries(async () => {
-        const unsentData = isOffsetKnown ? body.subarray(offset - startBytes) : undefined;
-        isOffsetKnown = false;
-        const response = await this.#put(
-          unsentData,
-          unsentData?.length ? `${offset}-${endBytes - 1}/${total}` : `*/${total}`,
-          signal,
-        );
-        isOffsetKnown = true;
-        return response;
-      }, signal);
-      if (reply.statusCode !== 308) {
-        await this.#verifyUpload(reply, endBytes);
-        return;
-      }
-      reply.resume();
-      offset = Number(/-(\d+)$/.exec(reply.headers.range ?? '')?.[1] ?? -1) + 1;
-      if (offset < startBytes) throw this.#interruptedFailure('the service lost what it had acknowledged');
-    }
-  }
-
-  async #begin(signal: AbortSignal): Promise<string> {
-    const { replace, writeId } = this.#options;
-    const query = new URLSearchParams({
-      uploadType: 'resumable',
-      name: this.#key,
+  #begin(chunking: { readonly chunkSize?: number }) {
+    const { url, replace, writeId } = this.#options;
+    const stream = this.#file.createWriteStream({
+      ...chunking,
+      // The library's checksums are slow, or fail where MD5 is disabled.
+      validation: false,
+      metadata: { contentType: 'application/octet-stream', metadata: { [writeIdMetadataKey]: writeId } },
       // Make the upload fail if the object exists. Google checks this again when the upload completes.
-      ...(replace === true ? {} : { ifGenerationMatch: '0' }),
+      preconditionOpts: replace === true ? {} : { ifGenerationMatch: 0 },
     });
-    const objectMetadata = { contentType: 'application/octet-stream', metadata: { [writeIdMetadataKey]: writeId } };
-    const url = `/upload${this.#api.bucketPath}/o?${query.toString()}`;
-    const headers = { 'content-type': 'application/json' };
-    const response = await this.#api.send(
-      { method: 'POST', url, headers, body: Buffer.from(JSON.stringify(objectMetadata)) },
-      signal,
-    );
-    response.resume();
-    if (response.headers.location === undefined) {
-      throw new Error('the service started an upload but returned no upload URL');
-    }
-    return response.headers.location;
+    stream.on('uri', (uploadUrl: string) => (this.#uploadUrl = uploadUrl));
+    const done = finished(stream).catch((error: unknown) => {
+      const isGone = error instanceof GoogleErrorResponse && [404, 410].includes(error.status);
+      if (!isGone || this.#uploadUrl === undefined) throw error;
+      throw storeInterruptedFailure(url, `writing ${this.#file.name} to`, 'the service ended the upload');
+    });
+    return { stream, done };
   }
-
-  async #put(body: Buffer | undefined, range: string, signal: AbortSignal): Promise<IncomingMessage> {
-    const request = { method: 'PUT', url: this.#uploadUrl ?? '', headers: { 'content-range': `bytes ${range}` }, body };
-    try {
-      return await this.#api.sendOnce(request, signal);
-    } catch (error) {
-      if (error instanceof GoogleErrorResponse && [404, 410].includes(error.status)) {
-        throw this.#interruptedFailure('the service ended the upload');
-      }
-      throw error;
-    }
-  }
-
-  async #verifyUpload(reply: IncomingMessage, sentBytes: number): Promise<void> {
-    const { size, md5Hash } = v.parse(uploadResponseSchema, JSON.parse(await text(reply)));
-    if (Number(size) !== sentBytes) {
-      throw unclassifiedStoreFailure(
-        this.#api.url,
-        'write to',
-        new Error(`${sentBytes} bytes were sent, and it has ${size}`),
-      );
-    }
-    this.#isChecksumVerified = md5Hash !== undefined && this.#md5?.digest('base64') === md5Hash;
-  }
-
-  #interruptedFailure(why: string): Error {
-    return storeInterruptedFailure(this.#api.url, `writing ${this.#key} to`, why);
-  }
-}
-
-/** The metadata key that holds an object's write id. */
-const writeIdMetadataKey = 'kubectl-etcd-write';
-
-/** An error response from Google. */
-class GoogleErrorResponse extends Error {
-  readonly status: number;
-
-  constructor(status: number, message: string) {
-    super(message);
-    this.status = status;
-  }
-}
-
-/** Sends requests to the JSON API of one bucket. */
-interface GoogleApi {
-  readonly url: string;
-  readonly bucketPath: string;
-  /** Retries while Google is unavailable. @throws {GoogleErrorResponse} for status 400 and above. */
-  readonly send: (request: GoogleRequest, signal: AbortSignal) => Promise<IncomingMessage>;
-  readonly sendOnce: (request: GoogleRequest, signal: AbortSignal) => Promise<IncomingMessage>;
-  readonly withRetries: <Result>(request: () => Promise<Result>, signal: AbortSignal) => Promise<Result>;
 }

@@ -1,8 +1,7 @@
-import type { Agent, IncomingMessage } from 'node:http';
+import type { Agent } from 'node:http';
 import { GoogleAuth, IdentityPoolClient, UserRefreshClient, type AuthClient, JWT } from 'google-auth-library';
 import * as v from 'valibot';
 import { advise, messageOf, type Failure } from '../../../base/errors/failure.ts';
-import { sendRequest } from '../../../base/network/http.ts';
 import { createCredentialsFileLoader } from '../credentials-file.ts';
 import type { StoreConnectionConfig } from '../definition.ts';
 import type { StoreAddress } from '../connection-failure.ts';
@@ -119,26 +118,6 @@ async function federatedAuthClient(text: string, hostRoot: string): Promise<Auth
     scopes: [storageScope],
     credential_source: { ...key.credential_source, file },
   });
-}
-
-export interface GoogleRequest {
-  readonly method: string;
-  /** Absolute, or relative to the endpoint. */
-  readonly url: string;
-  readonly headers?: Readonly<Record<string, string>>;
-  readonly body?: Buffer | undefined;
-}
-
-/** Sends one request and resolves for any HTTP status. @throws system errors and `AbortError`. */
-export async function sendGoogleRequest(
-  session: GoogleSession,
-  request: GoogleRequest,
-  signal: AbortSignal,
-): Promise<IncomingMessage> {
-  const { endpoint, agent, authorization } = session;
-  const { method, body = Buffer.alloc(0) } = request;
-  const headers = { ...request.headers, authorization: await authorization(), 'content-length': body.length };
-  return await sendRequest(new URL(request.url, endpoint), { method, headers, agent, signal, body });
 }
 
 /**

@@ -9,6 +9,7 @@ import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
+import { inspect } from 'node:util';
 import type { StoreConnectionConfig } from '../../../../core/backups/store/definition.ts';
 import { openStore } from '../../../../core/backups/store/open-store.ts';
 import { freePort } from '../../../support/local/free-ports.ts';
@@ -70,12 +71,11 @@ describe('Google Cloud Storage', () => {
 
 test('survives lost responses, cut connections and a brief outage', async () => {
   const proxy = await startHttpProxy(google.endpoint);
-  google.seenAs = proxy.endpoint;
   const store = await open('faults', { options: { endpoint: proxy.endpoint } });
   const large = randomBytes(17 * 1024 ** 2);
   let left = 3;
-  proxy.fault = (line, headers) => {
-    if (!line.startsWith('PUT') || String(headers['content-range']).includes('*/') || left === 0) return undefined;
+  proxy.fault = (line) => {
+    if (!line.startsWith('PUT') || left === 0) return undefined;
     left -= 1;
     // In turn: the response is lost, the request is refused, the request is cut off.
     if (left % 3 === 2) return { cutAnswerAfter: 0 };
@@ -91,6 +91,85 @@ test('survives lost responses, cut connections and a brief outage', async () => 
   await proxy.stop();
 }, 60_000);
 
+test('sends a chunk again if Google has stored only its start', async () => {
+  const store = await open('partly');
+  const large = randomBytes(17 * 1024 ** 2);
+  google.storesOnly = [256 * 1024, undefined, 256 * 1024];
+  expect(await store.write('large', inPieces(large), {}, never)).toMatchObject({ checkedByStore: true });
+  expect(google.storesOnly).toEqual([]);
+  await store.close();
+});
+
+test("a lost answer to the last chunk doesn't fail the upload, and an error shows no upload URL or token", async () => {
+  const proxy = await startHttpProxy(google.endpoint);
+  const store = await open('last', { options: { endpoint: proxy.endpoint } });
+  const write = (name: string) => store.write(name, inPieces(Buffer.from('data')), {}, never);
+  let cuts = 1;
+  proxy.fault = (line) => (line.startsWith('PUT') && cuts-- > 0 ? { cutAnswerAfter: 0 } : undefined);
+  expect(await write('first')).toMatchObject({ sizeBytes: 4, checkedByStore: true });
+  proxy.fault = (line) => (line.startsWith('PUT') ? { answer: 403, code: 'forbidden' } : undefined);
+  const error = await write('second').catch((each: unknown) => each);
+  expect(error).toMatchObject({ why: expect.stringContaining('403') });
+  expect(inspect(error, { depth: null })).not.toMatch(/upload_id|Bearer/);
+  await store.close();
+  await proxy.stop();
+});
+
+test.each([
+  ['first', 0],
+  ['last', 1],
+])('fails and leaves nothing if the %s chunk is refused, or the user interrupts it', async (_, chunksBefore) => {
+  const proxy = await startHttpProxy(google.endpoint);
+  const store = await open('stopped', { options: { endpoint: proxy.endpoint } });
+  const write = (onChunk: () => number, signal: AbortSignal) => {
+    let chunks = 0;
+    proxy.fault = (line) =>
+      line.startsWith('PUT') && chunks++ >= chunksBefore ? { answer: onChunk(), code: 'stopped' } : undefined;
+    return store.write('large', inPieces(Buffer.alloc(30 * 1024 ** 2)), {}, signal);
+  };
+  await expect(write(() => 410, never)).rejects.toMatchObject({ reason: 'store-interrupted' });
+  const controller = new AbortController();
+  const reason = new Error('Ctrl-C');
+  const interrupt = () => {
+    controller.abort(reason);
+    return 503;
+  };
+  await expect(write(interrupt, controller.signal)).rejects.toBe(reason);
+  expect(await listed(store)).toEqual([]);
+  await store.close();
+  await proxy.stop();
+});
+
+test('deleting reports a missing bucket and a refusal, but not a missing file', async () => {
+  const proxy = await startHttpProxy(google.endpoint);
+  const [store, elsewhere] = [
+    await open('delete', { options: { endpoint: proxy.endpoint } }),
+    await open('', { url: 'gs://another' }),
+  ];
+  await store.delete('none', never);
+  await expect(elsewhere.delete('none', never)).rejects.toMatchObject({ reason: 'store-bucket-missing' });
+  proxy.fault = () => ({ answer: 403, code: 'forbidden' });
+  await expect(store.delete('none', never)).rejects.toMatchObject({ why: expect.stringContaining('403') });
+  await Promise.all([store.close(), elsewhere.close(), proxy.stop()]);
+});
+
+test("uses the proxy from the environment, and the store's endpoint instead of an emulator's", async () => {
+  const requests: string[] = [];
+  await using proxy = createServer((request, answer) => {
+    requests.push(request.url ?? '');
+    answer.writeHead(200, { 'content-type': 'application/json', connection: 'close' }).end('{}');
+  });
+  process.env = {
+    METADATA_SERVER_DETECTION: 'none',
+    HTTP_PROXY: `http://127.0.0.1:${await listenLocally(proxy)}`,
+    STORAGE_EMULATOR_HOST: `http://127.0.0.1:${await freePort()}`,
+  };
+  const store = await open('proxied');
+  expect(await listed(store)).toEqual([]);
+  expect(requests).toEqual([expect.stringContaining(`${google.endpoint}/storage/v1/b/etcd/o?`)]);
+  await store.close();
+});
+
 test('distinguishes bad credentials, a missing bucket and an unreachable server', async () => {
   const refused = async (more: Partial<StoreConnectionConfig>) => {
     const store = await open('wrong', more);
@@ -105,7 +184,7 @@ test('distinguishes bad credentials, a missing bucket and an unreachable server'
     next: expect.stringContaining('--overwrite --credentials-file FILE'),
   });
   expect(await refused({ url: 'gs://another' })).toMatchObject({ reason: 'store-bucket-missing' });
-  const endpoint = 'http://127.0.0.1:9';
+  const endpoint = `http://127.0.0.1:${await freePort()}`;
   expect(await refused({ options: { endpoint } })).toMatchObject({ reason: 'store-unreachable' });
 }, 60_000);
 
