@@ -2,7 +2,15 @@
  * Encodes X.509 certificates with @peculiar/asn1-x509 and signs them with node:crypto. The caller decides their
  * contents.
  */
-import { createHash, createPrivateKey, randomBytes, sign, type X509Certificate } from 'node:crypto';
+import {
+  createHash,
+  createPrivateKey,
+  createPublicKey,
+  randomBytes,
+  sign,
+  X509Certificate,
+  type KeyObject,
+} from 'node:crypto';
 import { AsnConvert, OctetString } from '@peculiar/asn1-schema';
 import {
   AlgorithmIdentifier,
@@ -50,6 +58,7 @@ export interface CertificateTemplate {
   readonly extensions: readonly Extension[];
 }
 
+const spki = { type: 'spki', format: 'der' } as const;
 const oid = { commonName: '2.5.4.3', organization: '2.5.4.10' } as const;
 
 /** A subject or issuer name. */
@@ -66,7 +75,8 @@ export function distinguishedNameOf(organizations: readonly string[], commonName
 
 /** Signs a certificate with a new serial number. @throws if the signing key's type is unsupported. */
 export function signCertificate(options: CertificateTemplate): SignedCertificate {
-  const { issuer, subject, publicKey, signingKey, authority, extensions } = options;
+  const { issuer, subject, signingKey, authority, extensions } = options;
+  const publicKey = createPublicKey(options.publicKey);
   const serial = newSerial();
   const notBefore = truncateToSeconds(options.notBefore);
   const notAfter = truncateToSeconds(options.notAfter);
@@ -78,7 +88,7 @@ export function signCertificate(options: CertificateTemplate): SignedCertificate
     issuer,
     validity: new Validity({ notBefore, notAfter }),
     subject,
-    subjectPublicKeyInfo: AsnConvert.parse(pemToDer(publicKey), SubjectPublicKeyInfo),
+    subjectPublicKeyInfo: AsnConvert.parse(publicKey.export(spki), SubjectPublicKeyInfo),
     extensions: new Extensions([
       ...extensions,
       x509Extension(id_ce_subjectKeyIdentifier, new SubjectKeyIdentifier(subjectKeyId)),
@@ -115,9 +125,8 @@ function signToPem(tbsCertificate: TBSCertificate, signingKey: string): string {
   tbsCertificate.signature = signatureAlgorithm;
   const tbsBytes = Buffer.from(AsnConvert.serialize(tbsCertificate));
   const signatureValue = new Uint8Array(sign(hash, tbsBytes, signingKey)).buffer;
-  return derToPem(
-    Buffer.from(AsnConvert.serialize(new Certificate({ tbsCertificate, signatureAlgorithm, signatureValue }))),
-  );
+  const der = AsnConvert.serialize(new Certificate({ tbsCertificate, signatureAlgorithm, signatureValue }));
+  return new X509Certificate(Buffer.from(der)).toString();
 }
 
 export function x509Extension(extnID: string, value: object, critical?: 'critical'): Extension {
@@ -162,18 +171,9 @@ function authorityIdentifier(authority: X509Certificate): ArrayBuffer {
   const { extensions } = AsnConvert.parse(authority.raw, Certificate).tbsCertificate;
   const extension = extensions?.find(({ extnID }) => extnID === id_ce_subjectKeyIdentifier);
   if (extension !== undefined) return AsnConvert.parse(extension.extnValue, SubjectKeyIdentifier).buffer;
-  return keyIdentifierOf(authority.publicKey.export({ type: 'spki', format: 'pem' }).toString());
+  return keyIdentifierOf(authority.publicKey);
 }
 
-function keyIdentifierOf(publicKey: string): ArrayBuffer {
-  return new Uint8Array(createHash('sha256').update(pemToDer(publicKey)).digest().subarray(0, 20)).buffer;
-}
-
-function pemToDer(pem: string): Buffer {
-  return Buffer.from(pem.replace(/-----[^-]+-----/g, ''), 'base64');
-}
-
-function derToPem(der: Buffer): string {
-  const lines = der.toString('base64').match(/.{1,64}/g) ?? [];
-  return `-----BEGIN CERTIFICATE-----\n${lines.join('\n')}\n-----END CERTIFICATE-----\n`;
+function keyIdentifierOf(publicKey: KeyObject): ArrayBuffer {
+  return new Uint8Array(createHash('sha256').update(publicKey.export(spki)).digest().subarray(0, 20)).buffer;
 }
