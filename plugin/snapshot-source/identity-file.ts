@@ -78,7 +78,9 @@ async function decryptWithPassphrase(bytes: Buffer, path: string, passphrase: st
   decrypter.addPassphrase(passphrase);
   try {
     const isBinary = bytes.toString('latin1', 0, binaryHeader.length) === binaryHeader;
-    return await decrypter.decrypt(isBinary ? bytes : armor.decode(bytes.toString('utf8')), 'text');
+    // Text that is copied from a terminal often has spaces at the ends of its lines.
+    const encrypted = isBinary ? bytes : armor.decode(decodeText(bytes).replace(/[ \t]+$/gm, ''));
+    return await decrypter.decrypt(encrypted, 'text');
   } catch (error) {
     const isWrongPassphrase = /no identity matched/.test(messageOf(error));
     throw badIdentityFailure(

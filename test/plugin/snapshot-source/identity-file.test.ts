@@ -57,7 +57,7 @@ describe('an identity file', () => {
     expect(inspect(failure, { depth: 9 })).not.toContain(key.slice(18, 40));
   });
 
-  test.each(['binary', 'armored'])(
+  test.each(['binary', 'armored', 'padded UTF-16'])(
     'is decrypted with its passphrase if age -p encrypted it in %s format',
     async (form) => {
       const key = await generateX25519Identity();
@@ -65,7 +65,9 @@ describe('an identity file', () => {
       encrypter.setPassphrase('open sesame');
       encrypter.setScryptWorkFactor(10);
       const locked = await encrypter.encrypt(`# created: today\n${key}\n`);
-      await writeFile(path, form === 'binary' ? locked : armor.encode(locked), { mode: 0o600 });
+      const padded = Buffer.from(`\uFEFF${armor.encode(locked).replaceAll('\n', '  \r\n')}`, 'utf16le');
+      const armored = form === 'armored' ? armor.encode(locked) : padded;
+      await writeFile(path, form === 'binary' ? locked : armored, { mode: 0o600 });
       const read = (passphrase: string | undefined) => readIdentityFile(path, () => Promise.resolve(passphrase));
       expect(await read('open sesame')).toEqual([key]);
       await expect(read('hunter2')).rejects.toMatchObject({
