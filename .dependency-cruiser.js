@@ -107,6 +107,8 @@ const layers = {
 /** The only places that may import these packages. */
 const importersOf = {
   '@aws-sdk/client-s3': ['core/backups/store/s3/'],
+  '@exodus/bytes': ['core/base/files/text-file.ts'],
+  '@google-cloud/storage': ['core/backups/store/google/'],
   '@grpc/grpc-js': ['core/api/member/etcd3-client.ts'],
   '@grpc/proto-loader': ['core/cluster/grpc/'],
   '@kubernetes/client-node': ['plugin/connect/kubeconfig/'],

@@ -61,7 +61,8 @@ export class GoogleObjectService implements ObjectService {
       for (const { name, size, timeCreated } of v.parse(v.array(objectResponseSchema), page[0])) {
         yield { name: name.slice(prefix.length), sizeBytes: size, modifiedAt: timeCreated };
       }
-      query = page[1];
+      // The library's type omits the null that follows the last page.
+      query = page[1] as GetFilesOptions | null;
     }
   }
 

@@ -1,7 +1,7 @@
 /** Gives Google's library a store's connection, credentials and retry policy. */
 import { Readable } from 'node:stream';
-import { Storage, type Bucket, type GaxiosOptions } from '@google-cloud/storage';
-import { PassThroughClient } from 'google-auth-library';
+import { Storage, type Bucket } from '@google-cloud/storage';
+import { PassThroughClient, type gaxios } from 'google-auth-library';
 import * as v from 'valibot';
 import { isConnectionError } from '../../../base/errors/system-errors.ts';
 import { isServerBusyStatus } from '../objects/refusal.ts';
@@ -17,8 +17,6 @@ export class GoogleErrorResponse extends Error {
     this.status = status;
   }
 }
-
-type GoogleResponse<Data> = ReturnType<typeof PassThroughClient.prototype.request<Data>>;
 
 /** The library sends every request through its auth client, and has no other way to take an HTTP agent or a signal. */
 export class GoogleTransport extends PassThroughClient {
@@ -48,13 +46,13 @@ export class GoogleTransport extends PassThroughClient {
   }
 
   /** A retry sends an upload's whole chunk again. Google ignores the bytes that it already has. */
-  override async request<Data>(options: GaxiosOptions): GoogleResponse<Data> {
+  override async request<Data>(options: gaxios.GaxiosOptions): gaxios.GaxiosPromise<Data> {
     const chunk = options.body instanceof Readable ? await options.body.toArray() : undefined;
     const send = () => this.requestOnce<Data>({ ...options, ...(chunk && { body: Readable.from(chunk) }) });
     return await this.#retryPolicy.run(send, isTransient, this.#signal);
   }
 
-  async requestOnce<Data>(options: GaxiosOptions): GoogleResponse<Data> {
+  async requestOnce<Data>(options: gaxios.GaxiosOptions): gaxios.GaxiosPromise<Data> {
     const { endpoint, agent, authorization } = this.#session;
     const headers = new Headers(options.headers);
     headers.set('authorization', await authorization());
