@@ -140,6 +140,23 @@ test.each([
   await proxy.stop();
 });
 
+test('reads only a little more than one chunk ahead while Google accepts nothing', async () => {
+  const proxy = await startHttpProxy(google.endpoint);
+  const store = await open('stalled', { options: { endpoint: proxy.endpoint } });
+  let readMiB = 0;
+  async function* source() {
+    for (; readMiB < 200; readMiB += 1) yield await Promise.resolve(Buffer.alloc(1024 ** 2));
+  }
+  const answers = [503, 503, 403];
+  proxy.fault = (line) => (line.startsWith('PUT') ? { answer: answers.shift() ?? 403, code: 'stalled' } : undefined);
+  await expect(store.write('large', source(), {}, never)).rejects.toMatchObject({
+    why: expect.stringContaining('403'),
+  });
+  expect(readMiB).toBeLessThanOrEqual(40);
+  await store.close();
+  await proxy.stop();
+});
+
 test('deleting reports a missing bucket and a refusal, but not a missing file', async () => {
   const proxy = await startHttpProxy(google.endpoint);
   const [store, elsewhere] = [
