@@ -75,7 +75,7 @@ export async function awaitWholeCluster(
     const gaps = findGaps(cluster, leaders);
     // Without that connection, we can't see etcd either.
     const isCutOff = gaps.some(({ kind, nodes }) => kind === 'silent' && nodes.some(mayAnswerSoon));
-    const owedGaps = isCutOff ? [] : gaps.filter((gap) => isOwed(gap, change));
+    const owedGaps = isCutOff ? [] : gaps.filter((gap) => isOwed(gap, change, cluster));
     const awaitedGap = gaps.find(isAwaited) ?? (performance.now() - startMs < owedPatienceMs ? owedGaps[0] : undefined);
     if (awaitedGap !== undefined) {
       progress.wait(describeWait(awaitedGap));
@@ -189,17 +189,19 @@ function describeWait({ kind, role, nodes }: Gap): string {
  * Whether the change was meant to leave this part serving. A plan owes the members that it has started, unless it began
  * without a quorum and didn't wait for one. A rollback owes only the service that the cluster gave before.
  */
-function isOwed({ kind, role, nodes }: Gap, { plan, undonePlan }: Change): boolean {
+function isOwed({ kind, role, nodes }: Gap, { plan, undonePlan }: Change, { quorum }: Cluster): boolean {
+  // Members that answer without a leader aren't known to have lost quorum, but serve just as little.
+  const lacksQuorum = kind === 'quorum' || (kind === 'member' && quorum !== 'kept');
   if (undonePlan?.servedBefore === true) {
     const stoppedOn = nodesThat(undonePlan, 'stop', isApiServer);
     const lacksApiServer = role === 'kube-apiserver' && stoppedOn.every((node) => nodes.includes(node));
-    return kind === 'quorum' || (lacksApiServer && stoppedOn.length > 0);
+    return lacksQuorum || (lacksApiServer && stoppedOn.length > 0);
   }
   if (plan === undefined) return false;
   const startedOn = plan.beganWithoutQuorum === true ? [] : nodesThat(plan, 'start', isEtcd);
-  if (kind === 'member') return nodes.some((node) => startedOn.includes(node));
+  if (kind === 'member' && nodes.some((node) => startedOn.includes(node))) return true;
   const hasSeenQuorum = allSteps(plan).some(({ does }) => ['settle', 'check', 'member-remove'].includes(does.kind));
-  return kind === 'quorum' && (startedOn.length > 0 || hasSeenQuorum);
+  return lacksQuorum && (startedOn.length > 0 || hasSeenQuorum);
 }
 
 function nodesThat(plan: Plan, action: 'start' | 'stop', isWanted: (workload: Workload) => boolean): string[] {

@@ -86,3 +86,13 @@ const { etcdWriteTestStep } = await import('../../../agent/operation/steps/write
 standIn('../../../agent/operation/steps/write.ts', {
   etcdWriteTestStep: { ...etcdWriteTestStep, apply: unlessTrusted(etcdWriteTestStep.apply, nothing) },
 });
+
+// Disables the last check, after which a command exits with 3 if etcd doesn't serve.
+const ending = await import('../../../plugin/operation/ending.ts');
+standIn<typeof ending>('../../../plugin/operation/ending.ts', {
+  ...ending,
+  awaitWholeCluster: unlessTrusted(ending.awaitWholeCluster, async (...words) => ({
+    ...(await ending.awaitWholeCluster(...words)),
+    isIncomplete: false,
+  })),
+});

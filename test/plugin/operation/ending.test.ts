@@ -19,6 +19,7 @@ let looks: {
   readonly scheduler?: Partial<Component>;
   readonly apiServer?: Partial<Component>;
   readonly isEtcdDown?: boolean;
+  readonly status?: Parameters<typeof member>[2];
   readonly silentSeconds?: number;
 }[] = [];
 let lookCount = 0;
@@ -27,9 +28,9 @@ const currentLook = () => looks[Math.min(lookCount, looks.length) - 1] ?? {};
 const inspect: typeof inspection.inspect = (_, factsOf, { baseCluster }) => {
   if (baseCluster === undefined || typeof factsOf !== 'function') throw new Error('unexpected inspection');
   lookCount += 1;
-  const { apiServer, scheduler, isEtcdDown = false } = currentLook();
+  const { apiServer, scheduler, status, isEtcdDown = false } = currentLook();
   const components = [componentOf('kube-apiserver', apiServer), componentOf('kube-scheduler', scheduler)];
-  const nodeDetails = details(0, { member: isEtcdDown ? undefined : member(0, ['cp1']) });
+  const nodeDetails = details(0, { member: isEtcdDown ? undefined : member(0, ['cp1'], status) });
   const facts = { details: nodeDetails, controlPlane: { components, fullDisks: [] } };
   const nodes = baseCluster.nodes.map((node) => (factsOf(node).length === 0 ? node : { ...node, ...facts }));
   return Promise.resolve(clusterOf({ ...baseCluster, nodes }));
@@ -96,6 +97,7 @@ test.each<[string, Step, Options, typeof looks, boolean]>([
   ['etcd falls over after the last step', restart('etcd'), {}, [etcdDown], true],
   ['a start had no quorum to wait for', restart('etcd'), { beganWithoutQuorum: true }, [etcdDown], false],
   ["etcd doesn't come back after a rollback", stop, undone, [etcdDown], true],
+  ['etcd finds no leader after a rollback', stop, undone, [{ status: { leader: '0', readMs: undefined } }], true],
   ["the API server doesn't come back after a rollback", stop, undone, [apiServerDown], true],
   ['both come back late after a rollback', stop, undone, [etcdDown, apiServerDown, {}], false],
   ['a rollback brings back the earlier outage', stop, { isUndone: true }, [etcdDown], false],
