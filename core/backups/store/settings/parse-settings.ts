@@ -20,16 +20,24 @@ const formats: readonly Format[] = [jsonSections, yamlSections, iniSections, ...
 /**
  * Reads JSON, YAML, INI, NAME=VALUE lines or CSV: the first format in which the text has a known name.
  * @returns no sections if there is no such format.
- * @throws {Failure} `bad-credentials` if the text has known names, but is damaged.
+ * @throws {Failure} `bad-credentials` for a damaged table, header or JSON file.
  */
 export function parseSettings<Field>(text: string, names: NameTable<Field>): SettingsSection<Field>[] {
+  let isJson = true;
   for (const format of formats) {
     try {
       const sections = format(text, names);
       if (hasKnownName(sections)) return sections;
     } catch (error) {
       if (error instanceof Failure) throw error;
+      if (format === jsonSections) isJson = false;
     }
+  }
+  if (!isJson && /^[ \t]*\{/m.test(text)) {
+    throw badCredentialsFailure(
+      'it looks like JSON, but is not valid JSON, such as {"NAME": "VALUE"}',
+      'check that the file is complete, and has no comments, extra commas or text around it',
+    );
   }
   return [];
 }

@@ -24,7 +24,7 @@ test.each<[string, Input]>([
 
 test.each<[string, Input, string]>([
   ['external_account credentials', `{"type":"external_account","x":"${secret}"}`, 'JSON key'],
-  ['a truncated key file', key.slice(0, -2), 'no complete JSON key'],
+  ['a truncated key file', key.slice(0, -2), 'not valid JSON'],
   ['a damaged private key', keyWith({ private_key: secret }), 'private_key is damaged'],
   [
     'a custom universe_domain without an endpoint',
