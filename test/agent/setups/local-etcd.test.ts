@@ -42,10 +42,14 @@ test.each([
   await using scratch = await scratchRoot(files);
   await using _runtime = await fakeRuntime(join(scratch.folder, 'behind'), 'v1');
   let connectionCount = 0;
+  using cleanup = new DisposableStack();
   const proxy = createServer((socket) => {
     connectionCount += 1;
     const upstream = connect(join(scratch.folder, 'behind'));
-    for (const side of [socket, upstream]) side.on('error', () => undefined);
+    for (const side of [socket, upstream]) {
+      side.on('error', () => undefined);
+      cleanup.defer(() => side.destroy());
+    }
     socket.pipe(upstream).pipe(socket);
   });
   await once(proxy.listen(join(scratch.folder, 'cri')).unref(), 'listening');

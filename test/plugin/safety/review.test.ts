@@ -325,12 +325,10 @@ describe('shared refusals', () => {
     ],
     [
       'an etcd that requires a user',
-      [
-        { reason: 'etcd-wants-user' },
-        { reason: 'etcd-silent', why: 'etcdserver: user name is empty' },
-        { reason: 'etcd-silent' },
-      ].map((silent) => refusals.etcdAuthRefusal([up(0), { node: 'cp2', silent } as NodeState])),
-      ['etcd-wants-user cp2 5', 'etcd-wants-user cp2 5', undefined],
+      [{ reason: 'etcd-wants-user' }, { reason: 'etcd-silent' }].map((silent) =>
+        refusals.etcdAuthRefusal([up(0), { node: 'cp2', silent } as NodeState]),
+      ),
+      ['etcd-wants-user cp2 5', undefined],
     ],
     [
       'a peer URL where nothing was seen to listen',

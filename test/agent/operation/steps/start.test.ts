@@ -4,7 +4,7 @@
  */
 import { readFile } from 'node:fs/promises';
 import { createServer } from 'node:http';
-import { createServer as createListener, type AddressInfo } from 'node:net';
+import { createServer as createListener, type AddressInfo, type Socket } from 'node:net';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { expect, jest, test } from '@jest/globals';
@@ -63,7 +63,11 @@ test("changes --etcd-servers in the API server's unit and undoes the change, eve
 test('waits until etcd responds, not just until its port is open', async () => {
   const server = createServer((_, response) => response.writeHead(404).end());
   // Like etcd, accept connections long before responding to them.
-  const listener = createListener((socket) => (isServing ? server.emit('connection', socket) : undefined));
+  const sockets: Socket[] = [];
+  const listener = createListener((socket) => {
+    sockets.push(socket);
+    if (isServing) server.emit('connection', socket);
+  });
   let isServing = false;
   await listenLocally(listener);
   const context = {
@@ -80,6 +84,7 @@ test('waits until etcd responds, not just until its port is open', async () => {
   isServing = true;
   await started;
   listener.close();
+  for (const socket of sockets) socket.destroy();
 });
 
 test.each([

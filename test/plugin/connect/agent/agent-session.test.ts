@@ -188,7 +188,7 @@ describe('requests to an agent', () => {
   });
 
   test('detects a peer that goes silent without closing, even during a request', async () => {
-    const listener = createServer();
+    const listener = createServer((far) => opened.push(far));
     const near = connect(await listenLocally(listener), '127.0.0.1');
     opened.push(near);
     using session = new RemoteSession(near, 'cp1', { pingIntervalMs: 50 });

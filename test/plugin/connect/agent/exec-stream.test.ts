@@ -49,6 +49,7 @@ async function farSide(
     server.on('upgrade', (request, socket, head) => {
       if (options.refuse === undefined) return accept.handleUpgrade(request, socket, head, resolve);
       const { code, body } = options.refuse;
+      upgraded.push(socket);
       socket.end(
         `HTTP/1.1 ${code} Refused\r\ncontent-length: ${Buffer.byteLength(body)}\r\nconnection: close\r\n\r\n${body}`,
       );
@@ -153,7 +154,7 @@ describe('exec over WebSocket', () => {
   test('rejects with the abort reason when aborted while opening', async () => {
     const server = createServer();
     servers.push(server);
-    server.on('upgrade', () => undefined);
+    server.on('upgrade', (_, socket) => upgraded.push(socket));
     await listenLocally(server);
     const abort = new AbortController();
     const url = `ws://127.0.0.1:${(server.address() as AddressInfo).port}/`;

@@ -1,4 +1,4 @@
-const exitTimeoutMs = 30_000;
+const exitTimeoutMs = 10_000;
 
 /** A failed test may leave a server running. Jest would wait for it forever, and CI would never print its summary. */
 export default function watchExit({ watch, watchAll }: Readonly<Record<'watch' | 'watchAll', boolean>>): void {
