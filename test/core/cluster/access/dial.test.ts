@@ -78,7 +78,7 @@ test("times out on a server that accepts the connection but sends nothing, even 
   const authority = createCertificateAuthority({ clusterName: 'prod' });
   const { key, publicKey } = generatePemKeyPair();
   const own = issueCertificate({ authority, publicKey, role: 'agent', name: 'cp2' });
-  const server = createSilent();
+  const server = createSilent((socket) => socket.on('error', () => undefined).resume());
   const port = await listenLocally(server);
   const credentials = { key, ...own, authority: authority.certificate };
   const target = { node: 'cp1', addresses: ['127.0.0.1'], port };

@@ -9,5 +9,12 @@ export const shared = globalThis as { hasStartedLab?: boolean };
 export default async function labUp(): Promise<void> {
   await setUpIntegration();
   shared.hasStartedLab = (await readState()) === undefined;
-  if (shared.hasStartedLab) run('hack/lab', 'up');
+  if (!shared.hasStartedLab) return;
+  try {
+    run('hack/lab', 'up');
+  } catch (error) {
+    // Jest runs no teardown after a failed set-up.
+    run('hack/lab', 'down');
+    throw error;
+  }
 }
