@@ -127,17 +127,23 @@ export async function takeBackup(options: TakeBackupOptions): Promise<BackupResu
   const fileKey = fileInUseKey(store.url, name);
   const expectedBytes = increment?.sizeBytes ?? source.dbSizeBytes;
 
+  // A full snapshot is opened only once the store is ready for its first bytes, which can take a while.
+  let readAt = increment?.readAt;
+  const onPlain = async (chunk: Buffer) => {
+    readAt ??= new Date();
+    await options.onPlain?.(chunk);
+  };
   let missingBundleItems: BackupResult['lacks'];
   const published = await publishSnapshot({
     store,
     name,
     writeOptions: { expectedBytes },
-    plain: observeProgress(snapshot.bytes, expectedBytes, options),
+    plain: observeProgress(snapshot.bytes, expectedBytes, { ...options, onPlain }),
     hash: hasher,
     seal,
     index,
     keyIndex: increment?.keyIndex,
-    describe: (hashes) => buildManifest(snapshot, { hashes, startedAt }, options),
+    describe: (hashes) => buildManifest(snapshot, { hashes, time: readAt ?? startedAt }, options),
     onNamed: async () => await unfinishedFiles?.set(fileKey, startedAt.toISOString()),
     onReadBack: createThrottledProgress('verify', onEvent),
     complete: async (manifest) => {
@@ -266,7 +272,7 @@ async function openSource(options: TakeBackupOptions, snapshotOptions: SnapshotO
  */
 function buildManifest(
   snapshot: SnapshotStream,
-  { hashes, startedAt }: { readonly hashes: FileHashes; readonly startedAt: Date },
+  { hashes, time }: { readonly hashes: FileHashes; readonly time: Date },
   { node, cluster, outside }: TakeBackupOptions,
 ): SnapshotManifest {
   const { source, increment } = snapshot;
@@ -277,15 +283,7 @@ function buildManifest(
   if (summary === undefined) throw uncheckedDatabaseFailure(node);
   assertHasConfirmedRevision(source, summary);
   return {
-    ...buildSnapshotManifest({
-      source,
-      hashes,
-      summary,
-      cluster,
-      time: startedAt,
-      outside,
-      unleased: intactVerdict?.unleased,
-    }),
+    ...buildSnapshotManifest({ source, hashes, summary, cluster, time, outside, unleased: intactVerdict?.unleased }),
     ...snapshot.fingerprint?.(),
     ...(increment && { format: incrementalManifestFormat, ...increment.facts }),
   };

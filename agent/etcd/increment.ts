@@ -37,6 +37,7 @@ export async function openIncrementalBackupStream(
   if (source.confirmedRevision === undefined) throw memberBehindFailure(node, source.unconfirmed);
   const liveDatabase = await openLiveDatabase(endpoint, source.dbSizeBytes, signal);
   if (liveDatabase === undefined) throw unreadableDatabaseFailure(node);
+  const readAt = new Date();
   await using cleanup = new AsyncDisposableStack();
   cleanup.use(liveDatabase);
   const database = await openDatabase(liveDatabase.source());
@@ -74,6 +75,7 @@ export async function openIncrementalBackupStream(
         },
         ...fingerprint,
       },
+      readAt,
       summary,
       sizeBytes,
       keyIndex,

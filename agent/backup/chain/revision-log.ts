@@ -80,7 +80,7 @@ export class RevisionLog {
   /**
    * The marks of a new increment, by this node's clock. What this agent has missed comes from the other agents, or
    * from the increments that the new one replaces. Never fails.
-   * @param end the increment's last revision, and a time before which no later one was acknowledged.
+   * @param end the increment's last revision, and the time by which it had been read.
    */
   async marksAfter(
     predecessor: SnapshotManifest,
@@ -89,9 +89,7 @@ export class RevisionLog {
     signal: AbortSignal,
   ): Promise<RevisionMarks> {
     const ownSamples = this.recent(Infinity);
-    // On a busy node, the database may have been opened well after `end.timeMs`.
-    const laterTimes = ownSamples.map(({ revision, currentMs = 0 }) => (revision <= end.revision ? currentMs : 0));
-    const span = spanAfter(predecessor, { ...end, timeMs: Math.max(end.timeMs, ...laterTimes) });
+    const span = spanAfter(predecessor, end);
     const ownMarks = computeMarks(span, [ownSamples]);
     if (ownMarks.every(({ isConfirmed }) => isConfirmed)) return encodeMarks(span, ownMarks);
     const { node, installation } = this.#dependencies;

@@ -54,13 +54,12 @@ export async function takeIncrementalBackup(
         const earlier = [plan.merges ? lastMerged : undefined, incrementBeforeFull].filter(
           (base) => base !== undefined,
         );
-        const openedMs = Date.now();
         const stream = await backups.openIncrement(endpoint, node, incrementBase, openSignal, {
           earlier,
           isMerged: plan.merges,
         });
         plan.startsChain = stream.increment?.facts.increment?.anew !== undefined;
-        return await withMarks(stream, { backups, stored: check.trusted, openedMs }, openSignal);
+        return await withMarks(stream, { backups, stored: check.trusted }, openSignal);
       },
     },
     signal,
@@ -91,18 +90,14 @@ export async function takeIncrementalBackup(
 /** Adds the times of an increment's revisions to its manifest. */
 async function withMarks(
   stream: SnapshotStream,
-  {
-    backups,
-    stored,
-    openedMs,
-  }: { readonly backups: BackupService; readonly stored: readonly NamedBackup[]; readonly openedMs: number },
+  { backups, stored }: { readonly backups: BackupService; readonly stored: readonly NamedBackup[] },
   signal: AbortSignal,
 ): Promise<SnapshotStream> {
   const { increment } = stream;
   const predecessor = stored.find(({ name }) => name === increment?.facts.increment?.after?.name);
   if (increment?.facts.increment === undefined || predecessor === undefined) return stream;
   const replacedIncrements = stored.slice(0, stored.indexOf(predecessor)).map(({ manifest }) => manifest);
-  const end = { revision: increment.summary.revision, timeMs: openedMs };
+  const end = { revision: increment.summary.revision, timeMs: increment.readAt.getTime() };
   const marks = await backups.revisions.marksAfter(predecessor.manifest, end, replacedIncrements, signal);
   const facts = { ...increment.facts, increment: { ...increment.facts.increment, marks } };
   return { ...stream, increment: { ...increment, facts } };

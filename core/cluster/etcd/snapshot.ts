@@ -45,6 +45,8 @@ export interface SnapshotStream {
   readonly increment?: {
     /** Additional fields of its manifest. */
     readonly facts: Required<Pick<SnapshotManifest, 'increment'>> & HistoryFingerprint;
+    /** When the database had been opened. The increment has no later write. */
+    readonly readAt: Date;
     /** Summary of the source database. */
     readonly summary: ManifestSummary;
     readonly sizeBytes: number;

@@ -119,7 +119,7 @@ const manifestFieldsSchema = v.object({
     etcdClusterId: snapshotSource.entries.etcdClusterId,
   }),
   members: snapshotSource.entries.members,
-  /** When the snapshot began; RFC 3339, UTC. */
+  /** When the data began to arrive from etcd, so that no later write is included; RFC 3339, UTC. Up to version 0.4.0, when the backup began. */
   time: utcTime,
   node: v.string(),
   memberId: snapshotSource.entries.memberId,

@@ -52,7 +52,7 @@ export function buildSnapshotManifest(options: {
   readonly hashes: FileHashes;
   readonly summary: ManifestSummary;
   readonly cluster: { readonly name: string; readonly uid?: string | undefined };
-  /** When the snapshot began. */
+  /** When the first data arrived. An earlier time would make `latest@TIME` return writes from after that time. */
   readonly time: Date;
   readonly outside?: string | undefined;
   /** The totals for keys without a lease. They come from the page check, which a full snapshot must have passed. */

@@ -67,7 +67,6 @@ export interface SaveResult {
 export async function saveSnapshot(options: SaveOptions): Promise<SaveResult> {
   const { connection, node, file, replace, fromDataCopy = false, allowDamaged = false, progress, signal } = options;
   if (!replace) await assertNoForeignManifest(file);
-  const time = new Date();
   const {
     session: openedSession,
     isThroughApiServer,
@@ -83,7 +82,11 @@ export async function saveSnapshot(options: SaveOptions): Promise<SaveResult> {
   progress.state(formatSaveHeading(connection, node, source));
 
   await using partFile = await createPartFile(file, { ...options, expectedBytes: source.dbSizeBytes });
-  const { hashes, end: trailer } = await receiveSnapshot(readBlocks(bytes, errorContext), partFile, (savedBytes) =>
+  const {
+    hashes,
+    time,
+    end: trailer,
+  } = await receiveSnapshot(readBlocks(bytes, errorContext), partFile, (savedBytes) =>
     progress.bytes(savedBytes, source.dbSizeBytes),
   );
   const pageCheck = await pageCheckResultOf(partFile.partPath, trailer, signal);
@@ -172,15 +175,17 @@ async function receiveSnapshot(
   blocks: AsyncGenerator<Buffer, BlockStreamTrailer, undefined>,
   partFile: AtomicFileWriter,
   onBytes: (savedBytes: number) => void,
-): Promise<{ readonly hashes: FileHashes; readonly end: BlockStreamTrailer }> {
+): Promise<{ readonly hashes: FileHashes; readonly time: Date; readonly end: BlockStreamTrailer }> {
   const hasher = new SnapshotHasher();
   let nextBlock = blocks.next();
+  await nextBlock;
+  const time = new Date();
   for (;;) {
     const { done, value } = await nextBlock;
     if (done === true) {
       const hashes = hasher.finish();
       assertCompleteSnapshot(hashes, value);
-      return { hashes, end: value };
+      return { hashes, time, end: value };
     }
     // Other threads receive the next block and write this one while we hash.
     nextBlock = blocks.next();

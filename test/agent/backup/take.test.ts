@@ -1,6 +1,7 @@
 import { describe, expect, jest, test } from '@jest/globals';
 import { statfsSync, symlinkSync } from 'node:fs';
 import { join } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { BackupDiskGuard } from '../../../agent/backup/node-disks.ts';
 import { BackupStoreManager } from '../../../agent/backup/node-stores.ts';
 import { storeRoutes } from '../../../agent/backup/store-routes.ts';
@@ -12,6 +13,7 @@ import { Failure } from '../../../core/base/errors/failure.ts';
 import { emptyHistory } from '../../../core/data/snapshot/lineage.ts';
 import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 import { manifestOf, storedBackups } from './stored-backups.ts';
+import { EtcdData, openBackup } from './year/busy-member.ts';
 
 const { signal } = new AbortController();
 const name = 'prod-20201124T101502Z.db';
@@ -37,6 +39,33 @@ test('refuses a backup if files or manifests have taken all its possible names',
   } as unknown as TakeBackupOptions;
   await expect(takeBackup(options)).rejects.toMatchObject({ reason: 'backup-names-taken' });
   expect(await stored.names()).toEqual(names);
+});
+
+test('a backup is dated after its data was read, however long the store has made it wait', async () => {
+  await using stored = await storedBackups();
+  const stat = stored.store.stat.bind(stored.store);
+  jest.spyOn(stored.store, 'stat').mockImplementationOnce(async (...request) => {
+    await sleep(30);
+    return await stat(...request);
+  });
+  const now = new EtcdData({ id: 'a', uid: 'uid-1', etcdClusterId: 'ab' }).at(5_000);
+  const { stream } = openBackup({ node: 'cp1', isConfirmed: true, now });
+  let readMs = Infinity;
+  const bytes = (async function* () {
+    readMs = Date.now();
+    yield* stream.bytes;
+  })();
+  const { manifest } = await takeBackup({
+    node: 'cp1',
+    store: stored.store,
+    seal: { compress: 'none', encryptTo: [] },
+    cluster: { name: 'prod' },
+    owner: { history: emptyHistory },
+    open: () => Promise.resolve({ ...stream, bytes }),
+    signal,
+    onEvent: () => undefined,
+  } as unknown as TakeBackupOptions);
+  expect(Date.parse(manifest.time)).toBeGreaterThanOrEqual(readMs);
 });
 
 describe('publishing a snapshot', () => {

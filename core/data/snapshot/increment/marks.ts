@@ -40,7 +40,8 @@ export interface MarkedSpan {
 
 /**
  * The span of a new increment. It begins where the predecessor's marks end, so that no second belongs to both.
- * @param end the increment's last revision, and a time at which etcd had acknowledged no later one.
+ * @param end the increment's last revision, and the time by which it had been read. With an earlier time, the next
+ * increment's first marks would have a revision that etcd had not yet reached.
  */
 export function spanAfter(
   predecessor: SnapshotManifest,

@@ -95,7 +95,9 @@ export function openBackup(
     end: () => ({ lengthBytes: bytes.length, sha256: bytes.subarray(-32).toString('hex') }),
     verdict: () => ({ summary, unleased: { keys: now.keys, bytes: 100 * now.keys } }),
     fingerprint: () => fingerprint,
-    ...(increment && { increment: { facts: { increment, ...fingerprint }, summary, sizeBytes: bytes.length } }),
+    ...(increment && {
+      increment: { facts: { increment, ...fingerprint }, readAt: new Date(), summary, sizeBytes: bytes.length },
+    }),
   };
   return { content, stream: stream as unknown as SnapshotStream };
 }
