@@ -67,7 +67,7 @@ export async function applyRetention({
 }: ApplyRetentionOptions): Promise<PruneResult> {
   const entries = (catalog ?? (await listSnapshots(store, { signal }))).filter((entry) => entry.kind === 'snapshot');
   const inUse = (name: string) => filesInUse.has(fileInUseKey(store.url, name));
-  const { keep, remove, warning, unexplained } = await planRetention(entries, {
+  const { keep, remove, ...plan } = await planRetention(entries, {
     ...retentionOptions,
     inUse,
     nowMs: Date.now(),
@@ -81,10 +81,9 @@ export async function applyRetention({
       : [{ snapshot, because: [...because, `but the store keeps it: ${failure.message}`] }];
   });
   return {
+    ...plan,
     keep: [...keep, ...undeleted].sort((a, b) => b.snapshot.timeMs - a.snapshot.timeMs),
     remove: remove.filter(({ snapshot }) => !failuresByName.has(snapshot.name)),
-    warning,
-    unexplained,
     deleteFailure: notDeletedFailure(store.url, failuresByName),
   };
 }

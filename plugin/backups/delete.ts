@@ -92,6 +92,11 @@ export interface PruneDecision {
   readonly isForeign: boolean;
 }
 
+interface PrunePlan extends Record<'unexplained' | 'leftBehind', readonly NamedBackup[]> {
+  readonly decisions: PruneDecision[];
+  readonly warnings: string[];
+}
+
 /**
  * Applies the retention rules, newest snapshot first. Each node's directory is judged separately; otherwise the only
  * snapshot kept could be on one node, and be lost with it.
@@ -112,8 +117,9 @@ export async function planPrune(
     /** Checks a snapshot before others are deleted in its favor. */
     readonly isDamaged?: (entry: PruneDecision['entry']) => Promise<boolean>;
   },
-): Promise<{ readonly decisions: PruneDecision[]; readonly warnings: string[]; readonly unexplained: NamedBackup[] }> {
+): Promise<PrunePlan> {
   const unexplained: NamedBackup[] = [];
+  const leftBehind: NamedBackup[] = [];
   const decisions: PruneDecision[] = [];
   const warnings: string[] = [];
   // A copy that was restored from a snapshot has the original's UID, and may have its name too.
@@ -151,6 +157,7 @@ export async function planPrune(
       const plan = await planCheckedRetention(group, groupOptions, ({ catalogEntry }) => isDamaged(catalogEntry));
       const { keep, remove, warning, damaged } = plan;
       unexplained.push(...plan.unexplained);
+      leftBehind.push(...plan.leftBehind);
       for (const { name, catalogEntry } of damaged) {
         warnings.push(`not counting ${name}, because ${damagedBackupText}; take a new backup`);
         const because = ['it is damaged: neither counted nor deleted'];
@@ -166,7 +173,7 @@ export async function planPrune(
     }
   }
   warnings.push(...endpointSaveWarnings(decisions, owner.cluster));
-  return { decisions: decisions.sort((a, b) => (timeOf(a) < timeOf(b) ? 1 : -1)), warnings, unexplained };
+  return { decisions: decisions.sort((a, b) => (timeOf(a) < timeOf(b) ? 1 : -1)), warnings, unexplained, leftBehind };
 }
 
 /** Says what we took on trust about the snapshots that were saved with --endpoints. */
@@ -252,9 +259,21 @@ export async function planPruneForCluster(
 
 /** Says why `snapshot prune` deletes nothing, and how to answer. */
 export function describeUnexplained(lastBackups: readonly NamedBackup[], store: string): Message {
-  const names = lastBackups.map(({ name }) => name).join(', ');
-  const flags = lastBackups.map((backup) => `--accept ${setAsideId(backup)}`).join(' ');
+  const { names, flags } = namesAndAnswers(lastBackups);
   return advise`nothing is deleted, because this cluster's agents have no record of ${names}; see who wrote the backups: $ kubectl etcd snapshot list ${store}; if their writer has stopped, add ${flags} to keep them and prune the others`;
+}
+
+/** Says why `snapshot prune` keeps the backups from before a rebuild, and how to answer. */
+export function describeLeftBehind(lastBackups: readonly NamedBackup[]): string {
+  const { names, flags } = namesAndAnswers(lastBackups);
+  return `The backups from before the rebuild stay, because the cluster that wrote ${names} may still need them.\nIf that cluster is gone, add ${flags} to let them expire. Its later backups stay.`;
+}
+
+function namesAndAnswers(lastBackups: readonly NamedBackup[]): { readonly names: string; readonly flags: string } {
+  return {
+    names: lastBackups.map(({ name }) => name).join(', '),
+    flags: lastBackups.map((backup) => `--accept ${setAsideId(backup)}`).join(' '),
+  };
 }
 
 /**

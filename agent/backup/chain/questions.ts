@@ -110,26 +110,26 @@ export function reviewStore(backups: readonly SurveyedBackup[], context: ReviewC
     const { head } = group;
     const isThisCluster = isSameCluster(head.manifest.cluster, cluster);
     const [intended, ours] = [setAsideId(head), isThisCluster ? adoptionId(group.backups) : undefined];
-    const setAside = historyAfterSettingAside(group, history);
+    const previous = context.previousQuestions.find((question) => question.intended === intended);
+    const setAside = { ...withAnswer(history, { id: intended }), setAside: writersOf(group.backups) };
     offers.set(intended, setAside);
     if (ours !== undefined) {
       const { adoption, grace } = historyAfterAdoption(group, ownBackups, context);
       offers.set(ours, mergeHistories(adoption, grace));
       // If an earlier release has asked again, the owner may count on these backups to stay.
-      const wasAsked = context.previousQuestions.some((question) => question.intended === intended);
-      if (inheritsAdoption(head, ours, context)) settled.push(wasAsked ? mergeHistories(adoption, grace) : adoption);
+      if (inheritsAdoption(head, ours, context)) settled.push(previous ? mergeHistories(adoption, grace) : adoption);
     }
     if (isAnswered(history, intended)) {
       // A rebuild inherits only an answer's ID, and earlier releases recorded nothing else.
       settled.push({ ...setAside, answers: [] });
       continue;
     }
-    const classification = classify(group, { ownBackups, currentHeads }, context);
+    const classification = classify(group, { ownBackups, currentHeads }, { ...context, previous });
     if (classification === undefined) continue;
-    // Earlier releases let time settle some questions. An upgrade doesn't reopen those: the backups stay.
+    // Earlier releases let time settle some questions. An upgrade doesn't reopen those: the backups stay. Only the
+    // questions that those releases have saved lack `isAhead`.
     const wasSettled =
-      classification.kind !== 'left-behind' &&
-      context.previousQuestions.some((question) => question.intended === intended && question.kind === 'left-behind');
+      classification.kind !== 'left-behind' && previous?.kind === 'left-behind' && previous.isAhead === undefined;
     if (wasSettled || (head.isSigned && !unansweredCopies.has(head))) {
       settled.push(setAside);
       continue;
@@ -179,21 +179,18 @@ function findCurrentHeads(backups: readonly SurveyedBackup[]): ReadonlySet<Surve
 
 /** The backups that our history accounts for, so that the owner needn't be asked about them. */
 function findKnownBackups(backups: readonly SurveyedBackup[], context: ReviewContext): ReadonlySet<SurveyedBackup> {
-  let { history } = context;
+  const history = withAncestorsOf(
+    backups.filter(({ isSigned }) => isSigned),
+    context.history,
+  );
   const isAdopted = answeredBackups(history, 'adopted');
-  const numberOf = ({ manifest }: SurveyedBackup) => manifest.lineage?.number ?? 0;
-  const knownBackups = new Set<SurveyedBackup>();
-  for (const backup of backups.toSorted((a, b) => numberOf(b) - numberOf(a))) {
-    const { manifest } = backup;
-    const isWrittenHere = backup.isSigned && isInHistory(manifest, history);
-    if (isWrittenHere) history = withAncestorsOf(manifest, history);
-    const isKnown = isSameCluster(manifest.cluster, context.cluster)
-      ? isWrittenHere || isAdopted(backup)
-      : // Another cluster's backup is known if we wrote it before a restore replaced that cluster's data.
-        isWrittenHere && isOfEarlierTimeline(manifest, history);
-    if (isKnown) knownBackups.add(backup);
-  }
-  return knownBackups;
+  const isKnown = (backup: SurveyedBackup) => {
+    const isWrittenHere = backup.isSigned && isInHistory(backup.manifest, history);
+    if (isSameCluster(backup.manifest.cluster, context.cluster)) return isWrittenHere || isAdopted(backup);
+    // Another cluster's backup is known if we wrote it before a restore replaced that cluster's data.
+    return isWrittenHere && isOfEarlierTimeline(backup.manifest, history);
+  };
+  return new Set(backups.filter(isKnown));
 }
 
 /** Backups with our signature are grouped apart, so that an answer about a forged manifest doesn't cover them. */
@@ -211,6 +208,8 @@ function groupUnknownBackups(unknownBackups: readonly SurveyedBackup[]): Unknown
 }
 
 type Classification = Pick<StoreQuestion, 'kind' | 'hasNewerSettings' | 'newerKey'>;
+/** Adds what the previous check has asked about the same backups. */
+type GroupContext = ReviewContext & { readonly previous: StoreQuestion | undefined };
 
 /** `left-behind` if the backups are explained, and only take up space. Undefined if they aren't our business. */
 function classify(
@@ -219,10 +218,10 @@ function classify(
     ownBackups,
     currentHeads,
   }: { readonly ownBackups: readonly SurveyedBackup[]; readonly currentHeads: ReadonlySet<SurveyedBackup> },
-  context: ReviewContext,
+  context: GroupContext,
 ): Classification | undefined {
   const { head } = group;
-  const { cluster, history } = context;
+  const { cluster, history, previous } = context;
   if (!isSameCluster(head.manifest.cluster, cluster)) {
     // Ask about another cluster's last backup, once we have backups of our own that it could be mistaken for.
     const isLast =
@@ -238,9 +237,7 @@ function classify(
     (ownBackups.length === 0 && head.manifest.lineage !== undefined && isInHistory(head.manifest, history));
   const isNewest = ownBackups.length > 0 && ownBackups.every((backup) => takenMs(head) > writtenMs(backup));
   // A snapshot without a number has no successor that could answer for it, and our next backup is no answer.
-  const isStillAsked =
-    head.manifest.lineage === undefined &&
-    context.previousQuestions.some(({ intended, kind }) => intended === setAsideId(head) && kind === 'rival');
+  const isStillAsked = head.manifest.lineage === undefined && previous?.kind === 'rival';
   return { kind: isAccountedFor && !isNewest && !isStillAsked ? 'left-behind' : 'rival' };
 }
 
@@ -252,15 +249,12 @@ function classify(
 function detectRevert(
   { head, backups }: UnknownBackups,
   ownBackups: readonly SurveyedBackup[],
-  { history, schedule, silentNodes, startedMs, nowMs, previousQuestions }: ReviewContext,
+  { history, schedule, silentNodes, startedMs, nowMs, previous }: GroupContext,
 ): Classification | undefined {
   if (head.manifest.lineage === undefined) return undefined;
   const recipientsHash = hashOfRecipients(schedule.recipients);
-  const previousQuestion = previousQuestions.find(
-    ({ intended, isSilent }) => intended === setAsideId(head) && isSilent !== true,
-  );
-  if (previousQuestion !== undefined) {
-    const { kind, hasNewerSettings, newerKey } = previousQuestion;
+  if (previous !== undefined && previous.isSilent !== true) {
+    const { kind, hasNewerSettings, newerKey } = previous;
     if (kind !== 'set-back') return undefined;
     return {
       kind,
@@ -320,10 +314,6 @@ function writersOf(backups: readonly SurveyedBackup[]): BackupHistory['writers']
     writers[lineage.writer] = Math.max(lineage.number, writers[lineage.writer] ?? 0);
   }
   return writers;
-}
-
-function historyAfterSettingAside({ head, backups }: UnknownBackups, history: BackupHistory): BackupHistory {
-  return { ...withAnswer(history, { id: setAsideId(head) }), setAside: writersOf(backups) };
 }
 
 /** The history entries that adopt the backups, and those that start the week of grace. */

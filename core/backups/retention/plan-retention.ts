@@ -6,7 +6,13 @@ import { setImmediate } from 'node:timers/promises';
 import { answeredBackups } from '../../data/snapshot/answers.ts';
 import { isQuorumConfirmed } from '../../data/snapshot/confirmed.ts';
 import { BackupChains } from '../../data/snapshot/increment/chain.ts';
-import { sortByHistory, withAncestorsOf, type DatedBackup, type ListedBackup } from '../../data/snapshot/lineage.ts';
+import {
+  isInHistory,
+  sortByHistory,
+  withAncestorsOf,
+  type DatedBackup,
+  type ListedBackup,
+} from '../../data/snapshot/lineage.ts';
 import { endedBeforeRebuild, findHeads, isAncestor, withoutSetAside } from '../../data/snapshot/stored-histories.ts';
 import type { NamedBackup } from '../../data/snapshot/manifest.ts';
 import { isInFuture } from '../../data/snapshot/taken-at.ts';
@@ -38,6 +44,8 @@ export interface RetentionPlan<Entry extends CatalogSnapshot> extends RetentionR
   readonly warning: string | undefined;
   /** The last backup of each unexplained copy of this installation. Nothing is removed while there is one. */
   readonly unexplained: readonly Entry[];
+  /** The last backups that a rebuild has left behind, if they keep backups from before the rebuild. */
+  readonly leftBehind: readonly Entry[];
 }
 
 export interface RetentionOptions {
@@ -73,9 +81,9 @@ export async function planRetention<Entry extends CatalogSnapshot>(
   const copies = [...foreignReasons].flatMap(([entry, { kind }]) =>
     kind === 'clone' && !isAdopted(entry) ? entry : [],
   );
-  const { unexplained, whyNeeded } = findClaimsOfCopies(copies, ownBackups, owner);
+  const { whyNeeded, ...claims } = findClaimsOfCopies(copies, ownBackups, owner);
   const whyStays = (backup: Entry) => whyNeeded(backup) ?? whyInGrace(backup);
-  const plan = { ...planExcludingForeign(foreignReasons, scheduleEntries, whyStays, options), unexplained };
+  const plan = { ...planExcludingForeign(foreignReasons, scheduleEntries, whyStays, options), ...claims };
   const adoptedEntries = new Set([...foreignReasons.keys()].filter(isAdopted));
   if (adoptedEntries.size === 0) return plan;
   // Decide on adopted backups in a second pass. Their signatures haven't been checked, so they must not cause any other
@@ -109,10 +117,12 @@ function findClaimsOfCopies<Entry extends CatalogSnapshot>(
   copies: readonly Entry[],
   ownBackups: readonly DatedBackup<Entry>[],
   { cluster, history }: SnapshotOwner,
-): { readonly unexplained: readonly Entry[]; readonly whyNeeded: (backup: Entry) => string | undefined } {
+): Pick<RetentionPlan<Entry>, 'unexplained' | 'leftBehind'> & {
+  readonly whyNeeded: (backup: Entry) => string | undefined;
+} {
   const rebuiltAt = history.rebuilt?.at;
   const verifiedCopies = copies.filter(({ manifest }) => manifest.verified !== undefined);
-  const { unexplained = [], leftBehind: [leftBehind] = [] } = Object.groupBy(
+  const { unexplained = [], leftBehind = [] } = Object.groupBy(
     findHeads(withoutSetAside(verifiedCopies, history)),
     (head) => (endedBeforeRebuild(head, cluster, rebuiltAt) ? 'leftBehind' : 'unexplained'),
   );
@@ -122,18 +132,17 @@ function findClaimsOfCopies<Entry extends CatalogSnapshot>(
     const links = chains.chainOf(copy);
     if (typeof links !== 'string') for (const link of links) dependents.set(link, copy);
   }
+  const isFromBefore = ({ manifest: { lineage, time } }: Entry) =>
+    lineage === undefined ? Date.parse(time) < Date.parse(rebuiltAt ?? '') : lineage.rebuiltAt !== rebuiltAt;
   const whyNeeded = (backup: Entry) => {
     if (unexplained[0] !== undefined) return `nothing is deleted while ${unexplained[0].name} is unexplained`;
-    const { lineage, time } = backup.manifest;
-    const isFromBefore =
-      lineage === undefined ? Date.parse(time) < Date.parse(rebuiltAt ?? '') : lineage.rebuiltAt !== rebuiltAt;
-    if (leftBehind !== undefined && isFromBefore) {
-      return `it is from before a rebuild, and nobody has said what becomes of ${leftBehind.name}`;
+    if (leftBehind[0] !== undefined && isFromBefore(backup)) {
+      return `it is from before a rebuild, and nobody has said what becomes of ${leftBehind[0].name}`;
     }
     const dependent = dependents.get(backup);
     return dependent && `${dependent.name} needs it`;
   };
-  return { unexplained, whyNeeded };
+  return { unexplained, leftBehind: ownBackups.some(({ entry }) => isFromBefore(entry)) ? leftBehind : [], whyNeeded };
 }
 
 /**
@@ -168,7 +177,7 @@ function planExcludingForeign<Entry extends CatalogSnapshot>(
   entries: readonly Entry[],
   whyProtected: (backup: Entry) => string | undefined,
   { rules, owner, schedule, inUse: isInUse, nowMs }: RetentionOptions,
-): Omit<RetentionPlan<Entry>, 'unexplained'> {
+): Omit<RetentionPlan<Entry>, 'unexplained' | 'leftBehind'> {
   const { cluster } = owner;
   const datedBackups = sortByHistory(entries.filter((entry) => !foreignReasons.has(entry)));
   const isReleased = answeredBackups(owner.history, 'released');
@@ -236,17 +245,15 @@ async function findForeignBackups<Entry extends CatalogSnapshot>(
   signal: AbortSignal,
 ): Promise<ReadonlyMap<Entry, Exclusion>> {
   const foreignReasons = new Map<Entry, Exclusion>();
-  const numberOf = ({ manifest }: Entry) => manifest.lineage?.number ?? 0;
-  let { history } = owner;
-  for (const entry of entries.toSorted((a, b) => numberOf(b) - numberOf(a))) {
-    const why = whyForeignSnapshot(entry, { ...owner, history });
-    // Extend the history with the ancestors of each of our backups. A rebuilt cluster knows only the recent writers, so
-    // it relies on newer backups to vouch for older ones.
-    if (why === undefined) history = withAncestorsOf(entry.manifest, history);
-    else foreignReasons.set(entry, why);
+  for (const entry of entries) {
+    const why = whyForeignSnapshot(entry, owner);
+    if (why !== undefined) foreignReasons.set(entry, why);
     // Checking thousands of signatures takes seconds, so yield: the agent serves etcd streams on the same thread.
     await setImmediate(undefined, { signal });
   }
+  const trustedEntries = entries.filter((entry) => [undefined, 'clone'].includes(foreignReasons.get(entry)?.kind));
+  const history = withAncestorsOf(trustedEntries, owner.history);
+  for (const entry of trustedEntries) if (isInHistory(entry.manifest, history)) foreignReasons.delete(entry);
   return foreignReasons;
 }
 

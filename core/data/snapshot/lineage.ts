@@ -184,12 +184,19 @@ export function historyAfterRebuild(lineage: BackupLineage | undefined, rebuiltA
   };
 }
 
-/** Extends the history with the writers that a backup descends from. The backup must already belong to the history. */
-export function withAncestorsOf({ lineage }: SnapshotManifest, history: BackupHistory): BackupHistory {
-  const newWriters = Object.entries(lineage?.ancestors ?? {}).filter(([writer]) => !(writer in history.writers));
-  return newWriters.length === 0
-    ? history
-    : { ...history, writers: { ...history.writers, ...Object.fromEntries(newWriters) } };
+/**
+ * Extends the history with the writers that its backups descend from. A rebuilt cluster knows only the recent writers,
+ * so it relies on newer backups to vouch for older ones.
+ * @param trustedBackups may include a clone's backups, which add nothing.
+ */
+export function withAncestorsOf(trustedBackups: readonly NamedBackup[], history: BackupHistory): BackupHistory {
+  const writers = { ...history.writers };
+  const lineages = trustedBackups.flatMap(({ manifest }) => manifest.lineage ?? []);
+  for (const { writer, number, ancestors } of lineages.sort((a, b) => b.number - a.number)) {
+    const isOurs = number <= (writers[writer] ?? 0);
+    if (isOurs) for (const [ancestor, lastNumber] of Object.entries(ancestors)) writers[ancestor] ??= lastNumber;
+  }
+  return { ...history, writers };
 }
 
 export function nextBackupNumber({ writers }: Pick<BackupHistory, 'writers'>): number {

@@ -4,6 +4,7 @@ import { once } from '../../../core/base/async/once.ts';
 import {
   assertIsNoClone,
   deleteCatalogEntries,
+  describeLeftBehind,
   describeUnexplained,
   planPruneForCluster,
   holdsOnlyForeignFiles,
@@ -47,7 +48,7 @@ export async function runSnapshotPrune(
   progress.wait(`listing ${resolvedStore.title}`);
   const catalog = await readCatalog(stores, signal);
   const answers = flags.accept ?? [];
-  const { decisions, warnings, unexplained } = await planPruneForCluster(catalog, rules, {
+  const { decisions, warnings, unexplained, leftBehind } = await planPruneForCluster(catalog, rules, {
     storeContext,
     progress,
     answers,
@@ -56,6 +57,7 @@ export async function runSnapshotPrune(
   for (const warning of warnings) terminal.note(`warning: ${warning}`);
   const store = options.store ?? resolvedStore.title;
   if (unexplained.length > 0) terminal.doubt(describeUnexplained(unexplained, store));
+  if (leftBehind.length > 0) terminal.note(describeLeftBehind(leftBehind));
   const entriesToDelete = decisions.filter(({ stays }) => !stays).map(({ entry }) => entry);
   const isStructured = format === 'json' || format === 'yaml';
   if (flags.dryRun === true || entriesToDelete.length === 0) {

@@ -405,14 +405,10 @@ export function withAncestorsIn(
   { cluster, trust }: Pick<LatestOptions, 'cluster' | 'trust'>,
 ): ClusterSelector {
   if (cluster?.history?.rebuilt === undefined) return cluster;
-  const manifests = entries.flatMap(({ entry }) => (entry.kind === 'snapshot' ? entry.manifest : []));
-  let { history } = cluster;
-  for (const manifest of manifests.sort((a, b) => (b.lineage?.number ?? 0) - (a.lineage?.number ?? 0))) {
-    if (belongsToCluster(manifest, cluster) && whyNotCounted(manifest, { ...cluster, history }, trust) === undefined) {
-      history = withAncestorsOf(manifest, history);
-    }
-  }
-  return { ...cluster, history };
+  const trustedBackups = entries
+    .flatMap(({ entry }) => (entry.kind === 'snapshot' ? entry : []))
+    .filter(({ manifest }) => belongsToCluster(manifest, cluster) && !whyNotCounted(manifest, undefined, trust));
+  return { ...cluster, history: withAncestorsOf(trustedBackups, cluster.history) };
 }
 
 /** Whether the snapshot is from this cluster: by UID if both have one, else by name. */

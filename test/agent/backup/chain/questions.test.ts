@@ -53,16 +53,14 @@ function settle(owner: WritingCluster, store: readonly NumberedBackup[], more: P
   return review(owner, store, more);
 }
 
-async function deletedBy({ history }: WritingCluster, store: readonly NumberedBackup[], last: number) {
+function retentionOf({ history }: WritingCluster, store: readonly NumberedBackup[], last: number) {
   const owner = { cluster, authority: undefined, revoked: new Set<string>(), history };
   const { signal } = new AbortController();
-  const { remove } = await planRetention(store, {
-    rules: { last },
-    owner,
-    inUse: () => false,
-    nowMs: Infinity,
-    signal,
-  });
+  return planRetention(store, { rules: { last }, owner, inUse: () => false, nowMs: Infinity, signal });
+}
+
+async function deletedBy(owner: WritingCluster, store: readonly NumberedBackup[], last: number) {
+  const { remove } = await retentionOf(owner, store, last);
   return remove.map(({ snapshot }) => snapshot.name).sort();
 }
 
@@ -188,6 +186,10 @@ test('backups that a rebuild has left behind stop no deletions, but keep the inh
   const { questions, whyUnrecorded } = settle(rebuilt, store);
   expect([questions, whyUnrecorded]).toMatchObject([[{ kind: 'left-behind', name: 'bad' }], undefined]);
   expect(await deletedBy(rebuilt, store, 1)).toEqual(['r1']);
+  // `snapshot prune` offers the same answer, as long as it makes a difference.
+  const { leftBehind } = await retentionOf(rebuilt, store, 1);
+  expect(leftBehind.map(setAsideId)).toEqual([questions[0]?.intended]);
+  expect((await retentionOf(rebuilt, store.slice(1), 1)).leftBehind).toEqual([]);
   accept(rebuilt, store, questions[0]?.intended);
   expect(await deletedBy(rebuilt, store, 1)).toEqual(['r1', 'source']);
 });
@@ -276,7 +278,8 @@ test.each(['a reinstall', 'a clone'])('an upgrade does not reopen %s that an ear
   const { fresh, store: afterReinstall } = reinstalled();
   const { owner: cluster, store } = what === 'a clone' ? cloned() : { owner: fresh, store: afterReinstall };
   const [question] = review(cluster, store).questions;
-  const previousQuestions = question === undefined ? [] : [{ ...question, kind: 'left-behind' as const }];
+  const previousQuestions =
+    question === undefined ? [] : [{ ...question, kind: 'left-behind' as const, isAhead: undefined }];
   expect(review(cluster, store, { previousQuestions }).questions).toEqual([]);
   settle(cluster, store, { previousQuestions });
   store.push(cluster.backUp('next', 53 * weekHours));
@@ -417,4 +420,25 @@ test("our next backup doesn't answer the question about another CA's snapshot wi
   expect(previousQuestions.map(({ kind }) => kind)).toEqual(['rival']);
   const later = review(owner, [first, theirs, owner.backUp('a2', 2)], { previousQuestions });
   expect(later.questions.map(({ kind }) => kind)).toEqual(['rival']);
+});
+
+test('backups that are no longer explained raise a question, although they were left behind before', () => {
+  const { fresh, store, question } = reinstalled();
+  accept(fresh, store, question?.intended);
+  const third = new WritingCluster();
+  const [withAnswer, ours] = [fresh.backUp('b2', 4, foreign), third.backUp('c1', 5)];
+  const previousQuestions = review(third, [...store.slice(0, 2), withAnswer, ours]).questions;
+  expect(settle(third, [...store.slice(0, 2), ours], { previousQuestions }).questions).toMatchObject([
+    { kind: 'rival', name: 'a2' },
+  ]);
+});
+
+test("renaming a rehearsal doesn't release the backups that it shares with production", async () => {
+  const production = new WritingCluster();
+  const source = production.backUp('source', 0);
+  const rehearsal = WritingCluster.rebuiltFrom(source, 2);
+  const store = [source, production.backUp('later', 1), rehearsal.backUp('r1', 52 * weekHours)];
+  const previousQuestions = review(rehearsal, store).questions;
+  settle(rehearsal, store, { previousQuestions, cluster: { ...cluster, name: 'staging' } });
+  expect(await deletedBy(rehearsal, store, 1)).toEqual([]);
 });
