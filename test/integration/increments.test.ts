@@ -137,6 +137,54 @@ describeEach(['3.4', 'testing'], ['testing'])('etcd %s', (suite) => {
     }
   }, 120_000);
 
+  test('a cut keeps the leases that keys had then, with their TTLs, and no user that was added later', async () => {
+    const { folder, version } = await realEtcd(suite);
+    const peerUrl = `http://127.0.0.1:${await freePort()}`;
+    const start = (data: string) =>
+      startEtcd({ argv: [join(folder, 'etcd')], folder, dataDirectory: join(work, data), name: 'a', peerUrl });
+    const take = backupTaker(work);
+    await using live = await start('leases');
+    const putWithLease = async (id: number) => {
+      await call(live, 'lease/grant', { ID: id, TTL: 1_000 * id });
+      return Number((await call(live, 'kv/put', { key: base64(`key-${id}`), lease: id })).header.revision);
+    };
+    await call(live, 'auth/user/add', { name: 'earlier', options: { no_password: true } });
+    await call(live, 'lease/grant', { ID: 9, TTL: 9_000 });
+    for (const id of [1, 2]) await putWithLease(id);
+    const full = await take(live, 'leases', undefined);
+    await putWithLease(3);
+    const untilRevision = await putWithLease(4);
+    await putWithLease(5);
+    for (const id of [2, 4]) await call(live, 'lease/revoke', { ID: id });
+    await call(live, 'auth/user/add', { name: 'later', options: { no_password: true } });
+    const increment = await take(live, 'leases', full);
+    await live[Symbol.asyncDispose]();
+
+    await using joined = await mergeSnapshotAndIncrementals([full.name, increment.name], { untilRevision });
+    await writeFile(join(work, 'cut'), joined.bytes);
+    const root = new HostFilesystem('/');
+    const tool = await findRestoreTool({ version, stateDirectory: work, root, etcdFolder: folder });
+    const how = { name: 'a', initialCluster: `a=${peerUrl}`, token: 'cut', peerUrls: [peerUrl] };
+    await buildDataDirFromSnapshot({
+      tool,
+      snapshot: join(work, 'cut'),
+      targetDir: join(work, 'kubectl-etcd-cut'),
+      ...how,
+    });
+    await using restored = await start('kubectl-etcd-cut');
+    const leaseOf = (id: number) => call(restored, 'lease/timetolive', { ID: id, keys: true });
+    expect(await Promise.all([1, 2, 3, 4, 5, 9].map(leaseOf))).toMatchObject([
+      { grantedTTL: '1000', keys: [base64('key-1')] },
+      { grantedTTL: '2000', keys: [base64('key-2')] },
+      { grantedTTL: '3000', keys: [base64('key-3')] },
+      // This lease began and ended between the two backups.
+      { grantedTTL: '60', keys: [base64('key-4')] },
+      { TTL: '-1' },
+      { grantedTTL: '9000' },
+    ]);
+    expect(await call(restored, 'auth/user/list', {})).toMatchObject({ users: ['earlier'] });
+  }, 60_000);
+
   test('starts a new chain after a restore by hand, however alike the two histories end', async () => {
     const { folder, version } = await realEtcd(suite);
     const peerUrl = `http://127.0.0.1:${await freePort()}`;
