@@ -30,6 +30,18 @@ export function splitMoment(text: string): { readonly name: string; readonly mom
 }
 
 /**
+ * Replaces the age in a snapshot's name or URL with the time that it stands for now. Otherwise the moment would move
+ * while a command downloads another snapshot.
+ * @throws {Failure} `bad-time`, exit code 2.
+ */
+export function withAgeAsTime(snapshotRef: string): string {
+  const [, prefix = '', momentText = ''] = /^((?:.*\/)?latest@)([^/]*)$/s.exec(snapshotRef) ?? [];
+  if (prefix === '') return snapshotRef;
+  const moment = parseMoment(momentText);
+  return parseDuration(momentText) === undefined ? snapshotRef : `${prefix}${formatMoment(moment)}`;
+}
+
+/**
  * Parses a time, an age such as `2h`, or a revision such as `r48120994`. A time without a zone is this machine's local
  * time. Without a date, it is the last time that the clock showed it.
  * @throws {Failure} `bad-time`, exit code 2.

@@ -231,7 +231,7 @@ test('verify reports silent corruption, names the newest unaffected backup, and 
   });
 
   const early = expectCode(await plugin('snapshot', 'keys', 'latest@2020-01-01T00:00Z', '--store', 'rotten'), 5);
-  expect(early.stderr).toContain('no snapshot from 2020-01-01T00:00:00.000Z or earlier');
+  expect(early.stderr).toContain('no snapshot from 2020-01-01T00:00:00Z or earlier');
   expect(early.stderr).toContain(manifestOf('rotten', full).time);
 });
 

@@ -29,6 +29,7 @@ import { stdinArgument } from '../../snapshot-files/find-input.ts';
 import { resolveLocalSnapshot } from '../../snapshot-source/local-snapshot.ts';
 import { resolveKeyIndexOptions, snapshotArguments } from '../../snapshot-source/read-flags.ts';
 import { hasPathSeparator, withoutKindPrefix } from '../../stores/location.ts';
+import { withAgeAsTime } from '../../stores/parse-moment.ts';
 import type { DiffFlags } from './shared-flags.ts';
 
 interface Diff extends CommandInput<DiffFlags> {
@@ -47,7 +48,8 @@ type OpenSnapshot = Awaited<ReturnType<typeof openSnapshotToCompare>>;
 export async function runDiff(
   input: CommandInput<DiffFlags> & { readonly snapshotRef: string; readonly otherRef: string | undefined },
 ): Promise<ExitCode> {
-  const { flags, context, snapshotRef, otherRef } = input;
+  const { flags, context, snapshotRef } = input;
+  const otherRef = input.otherRef && withAgeAsTime(input.otherRef);
   const format = parseOutputFormat(flags.output, ['wide', 'json', 'yaml']);
   if (otherRef !== undefined && flags.from !== undefined) {
     throw wrongUsage('--node has no use with two snapshots', 'omit --node, or the second snapshot');

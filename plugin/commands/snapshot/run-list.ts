@@ -89,7 +89,7 @@ function explainTable(snapshots: readonly ListedSnapshot[]): string[] {
         `${first?.name}${others.length === 0 ? '' : ` and ${others.length} more`}: ${problem}`,
     ),
     ...(hasChains
-      ? ['A name is the start of its chain. For a later state, use latest@TIME. -o wide lists every file.']
+      ? ['Each name restores only its full backup. For a later state, use latest@TIME. -o wide lists every file.']
       : []),
   ];
 }

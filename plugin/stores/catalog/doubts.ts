@@ -29,6 +29,7 @@ import {
 } from '../../../core/data/snapshot/manifest.ts';
 import type { Dialog } from '../../report/terminal.ts';
 import type { ClusterSelector } from './catalog.ts';
+import { findOtherUseOfRevision } from './restores.ts';
 import { isEndpointSave } from './trust.ts';
 
 const chooseByNameAdvice = advise`instead of latest, use a snapshot name from this list: $ kubectl etcd snapshot list STORE --all-clusters`;
@@ -200,6 +201,20 @@ export function doubtAbout(
     why: `operation ${operation} has undone its last writes, by restoring revision ${revision}`,
     alternative: ownBackups.find(({ manifest }) => manifest.revision === revision),
     mayBeIntended: true,
+  };
+}
+
+/** Set if the revision that the user has asked for stands for two different states. */
+export function doubtAboutRevision(
+  revision: number,
+  chosen: SnapshotManifest,
+  ownBackups: readonly ListedBackup[],
+): Doubt | undefined {
+  const alternative = findOtherUseOfRevision(revision, chosen, ownBackups);
+  if (alternative === undefined) return undefined;
+  return {
+    why: `etcd has reused its revisions after a restore or recovery, so revision ${revision} may also mean ${alternative.name}`,
+    alternative,
   };
 }
 

@@ -3,6 +3,8 @@ import { advise, refusalFailure, type Failure } from '../../../core/base/errors/
 import type { Exclusion } from '../../../core/backups/retention/ownership.ts';
 import { quotedCommand, userCommand } from '../../../core/base/text/shell.ts';
 import { isQuorumConfirmed, isSnapshotSuperseded } from '../../../core/data/snapshot/confirmed.ts';
+import type { Cut } from '../../../core/data/snapshot/increment/chain.ts';
+import { namedAtCut } from '../../../core/data/snapshot/increment/moments.ts';
 import {
   emptyHistory,
   isNewestOfListing,
@@ -12,10 +14,18 @@ import {
 import { sharesOrigin } from '../../../core/data/snapshot/stored-histories.ts';
 import { isSameCluster, type SnapshotManifest } from '../../../core/data/snapshot/manifest.ts';
 import { snapshotTimestampMs } from '../../../core/data/snapshot/taken-at.ts';
+import { formatMomentTime, type RequestedMoment } from '../parse-moment.ts';
 import type { Catalog, StoredBackupChainFile, StoredSnapshot, ClusterSelector } from './catalog.ts';
-import { onlyCurrentHistory, doubtAbout, whichLatestRefusal, type Caveat, type DoubtOptions } from './doubts.ts';
+import {
+  onlyCurrentHistory,
+  doubtAbout,
+  doubtAboutRevision,
+  whichLatestRefusal,
+  type Caveat,
+  type DoubtOptions,
+} from './doubts.ts';
 import { withHiddenVersionsAdvice } from './hidden-versions.ts';
-import { createBackupChainLookup, type BackupChainLookup } from './links.ts';
+import { createBackupChainLookup } from './links.ts';
 import {
   brokenBackupsBetween,
   describeSkipped,
@@ -45,8 +55,10 @@ export interface LatestOptions {
    * Limits which backups can be chosen. The excluded backups are still used to determine which history is current.
    */
   readonly filter?: (manifest: SnapshotManifest) => boolean;
-  /** Replaces the shortest chain of each increment, since a moment may need an earlier full snapshot. */
-  readonly linksOf?: BackupChainLookup;
+  /** The moment that the user has asked for. */
+  readonly moment?: RequestedMoment;
+  /** Where that moment lies in each increment that holds it. Such a cut may need an earlier full snapshot. */
+  readonly cuts?: ReadonlyMap<SnapshotManifest, Cut>;
   readonly trust: SignatureChecker;
 }
 
@@ -91,7 +103,7 @@ export function latestSnapshotOf(catalog: Catalog, givenOptions: ChoiceOptions):
         ...describeUnlistedNodes(catalog, options.deadNodes),
         ...unusable.map(describeSkipped),
       ];
-      reportCaveats(candidate, caveats, options);
+      reportCaveats(namedAtCut(candidate, options.cuts?.get(manifest)), caveats, options);
     }
     return {
       store,
@@ -153,7 +165,8 @@ function rankSnapshots({ entries, storeName = 'STORE', storeUrl }: Catalog, opti
   const candidates = datedSnapshots.filter(
     ({ timeMs, manifest }) => timeMs <= beforeMs && options.filter?.(manifest) !== false,
   );
-  const { linksOf = createBackupChainLookup(entries) } = options;
+  const lookUpChain = createBackupChainLookup(entries);
+  const linksOf = (file: StoredBackupChainFile) => lookUpChain(file, options.cuts?.get(file.manifest)?.revision);
   const whyChainUnusable = (candidate: Candidate) => {
     const links = linksOf(candidate);
     if ('why' in links) return links.why;
@@ -188,19 +201,26 @@ function checkForDoubts(
   { storeName, cluster, trust, candidates, eligible, whyExcluded, isForeign }: Ranking,
   options: ChoiceOptions,
 ): void {
-  const { isForRestore = false, terminal } = options;
+  const { isForRestore = false, moment, cuts, terminal } = options;
+  // The increment's name alone would give its last state, which may be the very one that the user wants to undo.
+  const cut = cuts?.get(candidate.manifest);
+  const chosen = namedAtCut(candidate, cut);
   if (isForRestore && trust.mayBeOutdated === true) {
     const newerForeignBackup = candidates
       .slice(0, candidates.indexOf(candidate))
       .find((other) => isForeign(other) && isSameCluster(other.manifest.cluster, candidate.manifest.cluster));
-    if (newerForeignBackup !== undefined) throw outdatedAuthorityRefusal(candidate, newerForeignBackup);
+    if (newerForeignBackup !== undefined) throw outdatedAuthorityRefusal(chosen, newerForeignBackup);
   }
   const cloneBackups = candidates.filter((candidate) => whyExcluded(candidate)?.kind === 'clone');
-  const doubt = doubtAbout(links, { ownBackups: eligible, copies: cloneBackups, cluster });
-  if (doubt === undefined) return;
-  const text = `${candidate.name} may not be the backup that you want: ${doubt.why}`;
+  const revision = moment !== undefined && 'revision' in moment ? moment.revision : undefined;
+  const doubt =
+    (revision === undefined ? undefined : doubtAboutRevision(revision, candidate.manifest, eligible)) ??
+    doubtAbout(links, { ownBackups: eligible, copies: cloneBackups, cluster });
+  // Whoever asks for an exact moment from before a restore means it.
+  if (doubt === undefined || (doubt.mayBeIntended === true && cut !== undefined)) return;
+  const text = `${chosen.name} may not be the backup that you want: ${doubt.why}`;
   if (doubt.mayBeIntended === true && options.isAutomatic !== true) terminal.note(text);
-  else if (isForRestore) throw whichLatestRefusal(candidate, doubt, storeName);
+  else if (isForRestore) throw whichLatestRefusal(chosen, doubt, storeName);
   else terminal.doubt(text);
 }
 
@@ -234,7 +254,7 @@ function noUsableSnapshotFailure(
   entries: Catalog['entries'],
   skipped: readonly SkippedBackup[],
   ranking: Ranking,
-  { beforeMs = Infinity, isForRestore = false }: LatestOptions,
+  { beforeMs = Infinity, isForRestore = false, moment }: LatestOptions,
 ): Failure {
   const { storeName, cluster, snapshots, clusterSnapshots, datedSnapshots, candidates } = ranking;
   const [newestSkipped] = [
@@ -246,12 +266,15 @@ function noUsableSnapshotFailure(
     (snapshot) => snapshot.timeMs > beforeMs && ranking.whyChainUnusable(snapshot) === undefined,
   );
   if (oldestRestorable !== undefined) {
+    const zone = moment !== undefined && 'timeMs' in moment ? moment : {};
+    // Round up, so that the time can be typed after `latest@`.
+    const oldestMs = Math.ceil(Date.parse(oldestRestorable.manifest.time) / 1000) * 1000;
     return refusalFailure({
       reason: 'no-verified-snapshot',
-      what: `the store has no ${newestSkipped === undefined ? '' : 'usable '}snapshot from ${new Date(beforeMs).toISOString()} or earlier`,
+      what: `the store has no ${newestSkipped === undefined ? '' : 'usable '}snapshot from ${formatMomentTime(beforeMs, zone)} or earlier`,
       why: [
         ...(newestSkipped === undefined ? [] : [`${newestSkipped.name}: ${newestSkipped.why}`]),
-        `the oldest that can be restored is from ${oldestRestorable.manifest.time}`,
+        `the oldest that can be restored is from ${formatMomentTime(oldestMs, zone)}`,
       ].join('\n'),
       next: `use the oldest snapshot: ${userCommand`${oldestRestorable.name}`}`,
     });

@@ -2,7 +2,7 @@
 import { advise, refusalFailure, type Failure } from '../../../core/base/errors/failure.ts';
 import { userCommand } from '../../../core/base/text/shell.ts';
 import type { Cut } from '../../../core/data/snapshot/increment/chain.ts';
-import { cutAt, momentPrecisionMs } from '../../../core/data/snapshot/increment/moments.ts';
+import { cutAt, momentPrecisionMs, namedAtCut } from '../../../core/data/snapshot/increment/moments.ts';
 import type { SnapshotManifest } from '../../../core/data/snapshot/manifest.ts';
 import { snapshotTimestampMs } from '../../../core/data/snapshot/taken-at.ts';
 import { formatCount } from '../../report/format-count.ts';
@@ -47,12 +47,13 @@ export function snapshotAtMoment(catalog: Catalog, moment: RequestedMoment, opti
   const chosen = latestSnapshotOf(
     catalog,
     timeMs !== undefined && cuts.size === 0
-      ? { ...options, beforeMs: timeMs }
+      ? { ...options, moment, beforeMs: timeMs }
       : {
           ...options,
+          moment,
+          cuts,
           beforeMs: candidates.reduce((ms, { manifest }) => Math.max(ms, Date.parse(manifest.time) + 1), timeMs ?? 0),
           filter: (manifest) => manifests.has(manifest),
-          linksOf: (file) => lookUpChain(file, cuts.get(file.manifest)?.revision),
         },
   );
   const { manifest } = chosen;
@@ -119,10 +120,13 @@ function withMoment(
   moment: RequestedMoment,
   cut: Cut | undefined,
 ): StoredSnapshot {
-  const { name, manifest } = backup;
-  const { revision, time } = cut ?? manifest;
-  const snapshot = cut === undefined ? name : `${name}@r${revision}`;
-  const state = { snapshot, revision, timeMs: Date.parse(time), clockOf: manifest.node };
+  const { name, manifest } = namedAtCut(backup, cut);
+  const state = {
+    snapshot: name,
+    revision: manifest.revision,
+    timeMs: Date.parse(manifest.time),
+    clockOf: manifest.node,
+  };
   const resolved = resolveMoment(moment, state, { mayBeLater: cut !== undefined });
   const isUndated = cut !== undefined && manifest.increment?.marks === undefined;
   return { ...backup, cut, moment: isUndated ? { ...resolved, time: null } : resolved };
@@ -155,7 +159,8 @@ export function describeMoment({ requested, snapshot, revision, time, clockOf, o
   const state = `revision ${revision}${time === null ? '' : timeText} (${snapshot})`;
   if (olderBy === null) return `Using ${state}`;
   // A time in the future usually means a wrong zone.
-  const remark = Date.parse(requested) > Date.now() ? ', which is in the future,' : '';
+  const remark =
+    !requested.startsWith('revision') && Date.parse(requested) > Date.now() ? ', which is in the future,' : '';
   return `The closest state to ${requested}${remark} is ${olderBy} older: ${state}`;
 }
 

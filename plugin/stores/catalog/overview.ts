@@ -5,7 +5,8 @@ import { renderTable, type Column } from '../../report/table.ts';
 import { joinWithNewlines, toSingleLine } from '../../report/text.ts';
 import { formatAge, formatTime } from '../../report/units.ts';
 import { newestFirst, type ListedSnapshot } from './list-rows.ts';
-import type { RestorableTimes, RestoreEvent } from './restorable-times.ts';
+import type { RestorableTimes } from './restorable-times.ts';
+import type { RestoreEvent } from './restores.ts';
 import { snapshotTableLines, type SnapshotListRenderOptions, type SnapshotRow } from './snapshot-list.ts';
 
 /** With the format `wide`, every file has its own row. */

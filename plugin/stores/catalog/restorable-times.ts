@@ -2,10 +2,11 @@
 import { isQuorumConfirmed, isSnapshotSuperseded } from '../../../core/data/snapshot/confirmed.ts';
 import { joinRanges, restorableRanges, type RestorableRange } from '../../../core/data/snapshot/increment/moments.ts';
 import { areRelated, isOfEarlierTimeline, sortByHistory } from '../../../core/data/snapshot/lineage.ts';
-import { isSameCluster, type SnapshotManifest } from '../../../core/data/snapshot/manifest.ts';
+import { isSameCluster } from '../../../core/data/snapshot/manifest.ts';
 import type { Catalog, ClusterSelector, StoredBackupChainFile } from './catalog.ts';
 import { mayUseEndpointSaves, whyNotCounted } from './counted.ts';
 import { belongsToCluster, withAncestorsIn } from './latest.ts';
+import { restoresBetween, splitAtRestores, type RestoreEvent } from './restores.ts';
 import type { SignatureChecker } from './trust.ts';
 
 /** What the backups of one cluster can restore. A contract with scripts: times are RFC 3339, and lists newest first. */
@@ -16,14 +17,6 @@ export interface RestorableTimes {
   /** Every second of a range can be restored, but for gaps of up to ten seconds. If `from` equals `to`, the range is a single state. */
   readonly ranges: readonly { readonly from: string; readonly to: string }[];
   readonly restores: readonly RestoreEvent[];
-}
-
-/** A restore or recovery, or a rebuild. It is known only to lie between two backups. */
-export interface RestoreEvent {
-  readonly kind: 'restore' | 'rebuild';
-  readonly after: string;
-  /** Null if the store has no backup since. */
-  readonly before: string | null;
 }
 
 /**
@@ -62,7 +55,7 @@ export function findRestorableTimes(
     return {
       cluster: { name: manifest.cluster.name, uid: manifest.cluster.uid ?? null },
       newest: name,
-      ranges: rangesOf(backups, restores).map(({ fromMs, toMs }) => ({
+      ranges: rangesOf(backups).map(({ fromMs, toMs }) => ({
         from: new Date(fromMs).toISOString(),
         to: new Date(toMs).toISOString(),
       })),
@@ -77,38 +70,12 @@ export function findRestorableTimes(
 }
 
 /** Newest first. A range ends at each restore, however short that was. */
-function rangesOf(backups: readonly StoredBackupChainFile[], restores: readonly RestoreEvent[]): RestorableRange[] {
-  const eras = Map.groupBy(backups, ({ manifest }) => restores.filter(({ after }) => after < manifest.time).length);
-  return [...eras.values()]
-    .flatMap((era) => {
+function rangesOf(backups: readonly StoredBackupChainFile[]): RestorableRange[] {
+  return splitAtRestores(backups)
+    .flatMap((timeline) => {
       // A chain never spans the folders of several nodes.
-      const folders = [...Map.groupBy(era, ({ store }) => store).values()];
+      const folders = [...Map.groupBy(timeline, ({ store }) => store).values()];
       return joinRanges(folders.flatMap((folder) => restorableRanges(folder)));
     })
     .sort((a, b) => b.fromMs - a.fromMs);
-}
-
-/** @param manifests newest first. */
-function restoresBetween(manifests: readonly SnapshotManifest[]): RestoreEvent[] {
-  // Skip backups that could hide a restore or fake one: those that the plugin wrote in between, which have no
-  // timeline, and those of a member that was cut off.
-  const firstWithLineage = manifests.findLastIndex(({ lineage }) => lineage !== undefined);
-  const witnesses = manifests.filter(
-    (manifest, index) => isQuorumConfirmed(manifest) && (manifest.lineage !== undefined || index > firstWithLineage),
-  );
-  return witnesses.flatMap((later, index) => {
-    const earlier = witnesses[index + 1];
-    const kind = earlier && eventBetween(earlier, later);
-    return earlier && kind ? { kind, after: earlier.time, before: later.time } : [];
-  });
-}
-
-function eventBetween(earlier: SnapshotManifest, later: SnapshotManifest): RestoreEvent['kind'] | undefined {
-  const rebuiltAt = later.lineage?.rebuiltAt;
-  if (rebuiltAt !== undefined && rebuiltAt !== earlier.lineage?.rebuiltAt) return 'rebuild';
-  const hasNewTimeline = (later.lineage?.timeline ?? 0) > (earlier.lineage?.timeline ?? Infinity);
-  // Another tool's restore leaves only these signs. Backups that overlap may have their revisions in either order.
-  const wentBack = later.revision < earlier.revision && later.time > (earlier.verified?.at ?? earlier.time);
-  const hasNewId = later.cluster.etcdClusterId !== earlier.cluster.etcdClusterId;
-  return hasNewTimeline || wentBack || hasNewId ? 'restore' : undefined;
 }

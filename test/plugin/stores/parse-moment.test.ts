@@ -1,5 +1,5 @@
 import { expect, test } from '@jest/globals';
-import { formatMoment, parseMoment, splitMoment } from '../../../plugin/stores/parse-moment.ts';
+import { formatMoment, parseMoment, splitMoment, withAgeAsTime } from '../../../plugin/stores/parse-moment.ts';
 
 const nowMs = Date.parse('2026-11-21T19:00:00Z');
 
@@ -46,4 +46,12 @@ test.each([
   ['root@cp1.db', { name: 'root@cp1.db' }],
 ])('splits %s', (text, expected) => {
   expect(splitMoment(text)).toEqual(expected);
+});
+
+test('fixes an age at once, and leaves other snapshots as they are', () => {
+  const [name, time = ''] = withAgeAsTime('s3://bucket/prod/latest@2h').split('@');
+  expect([name, Math.round((Date.now() - Date.parse(time)) / 60_000)]).toEqual(['s3://bucket/prod/latest', 120]);
+  const others = ['latest', 'latest@r7', 'latest@18:52:10.250', 'sftp://latest@host/prod.db', 'old@2h'];
+  expect(others.map(withAgeAsTime)).toEqual(others);
+  expect(() => withAgeAsTime('latest@25:00')).toThrow(expect.objectContaining({ reason: 'bad-time' }));
 });

@@ -33,6 +33,13 @@ export function cutAt(manifest: SnapshotManifest, moment: Moment): Cut | undefin
   };
 }
 
+/** Describes the state at a cut, under the name that always gives that state. */
+export function namedAtCut<Entry extends NamedBackup>(backup: Entry, cut: Cut | undefined): Entry {
+  return cut === undefined
+    ? backup
+    : { ...backup, name: `${backup.name}@r${cut.revision}`, manifest: { ...backup.manifest, ...cut } };
+}
+
 /** An etcd without any write reports revision 1, but its database has revision 0. */
 function storedRevision(revision: number): number {
   return revision === 1 ? 0 : revision;
