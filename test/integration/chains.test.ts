@@ -232,7 +232,8 @@ test('verify reports silent corruption, names the newest unaffected backup, and 
 
   const early = expectCode(await plugin('snapshot', 'keys', 'latest@2020-01-01T00:00Z', '--store', 'rotten'), 5);
   expect(early.stderr).toContain('no snapshot from 2020-01-01T00:00:00Z or earlier');
-  expect(early.stderr).toContain(manifestOf('rotten', full).time);
+  const [, oldestTime = ''] = /can be restored is from (\S+)/.exec(early.stderr) ?? [];
+  expect(Date.parse(oldestTime)).toBe(Math.ceil(Date.parse(manifestOf('rotten', full).time) / 1000) * 1000);
 });
 
 test.each([
