@@ -243,7 +243,7 @@ export function encryptToFlag(text: string): Record<'--encrypt-to <recipient>', 
 }
 
 export function noEncryptionFlag(text: string): Record<'--no-encryption', FlagDetails> {
-  return { '--no-encryption': { text, aliases: ['--no-encrypt'] } };
+  return { '--no-encryption': { text } };
 }
 
 export const encryptAndCompressFlags = {

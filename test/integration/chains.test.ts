@@ -275,7 +275,7 @@ testAll('starts a new chain at once when the key is changed or removed, or the s
   expect((await indexWith('new.txt')).mayHave('keys')).toBe(true);
   await expect(indexWith('old.txt')).rejects.toMatchObject({ reason: 'seal-wrong-identity' });
 
-  await nextFull('keys', '--no-encrypt');
+  await nextFull('keys', '--no-encryption');
   done(await plugin('snapshot', 'verify', await increment('keys'), '--store', 'keys'));
 
   mkdirSync(join(work, 'other'));
