@@ -116,8 +116,10 @@ function exportsOf(file: string): string[] {
 // Libraries load some of their modules only in special situations, such as behind a proxy.
 test.each(lazyParts.filter(({ source, isLoadedByUs }) => !isLoadedByUs || source in onlyLoaded))(
   '$source loads and has named exports',
-  ({ file }) => {
-    expect(exportsOf(file).filter((name) => !['default', '__esModule'].includes(name))).not.toEqual([]);
+  ({ file, source }) => {
+    // p-limit, which Google's library imports, is a single function, so its default export is all that it has.
+    const ignored = source.includes('/p-limit/') ? ['__esModule'] : ['default', '__esModule'];
+    expect(exportsOf(file).filter((name) => !ignored.includes(name))).not.toEqual([]);
   },
 );
 
