@@ -11,6 +11,8 @@ export const formerMember = v.object({
   peerUrls: v.array(v.string()),
   /** The last revision of the old cluster that was carried over into the current cluster, if known. */
   keptRevision: v.optional(nonNegativeInt),
+  /** Set if `doctor --fix` removed the member to get on without its machine. A user's own removal may be a retirement. */
+  isExpectedBack: v.optional(v.literal(true)),
 });
 export type FormerMember = v.InferOutput<typeof formerMember>;
 

@@ -13,7 +13,7 @@ import { findPreviousClusterEvidence } from '../older-cluster.ts';
 import { checkUnknownPeersAdvice, unknownPeersOf } from '../unknown-peers.ts';
 import { restorePeerUrlsStep } from './addresses.ts';
 import { wasRemoved } from './control-plane/broken-components.ts';
-import { formerMemberOf, wasDroppedWithoutSuccessor } from './control-plane/node.ts';
+import { formerMemberOf, isExpectedBack } from './control-plane/node.ts';
 
 /**
  * Members disagree on the member list: one is stale, or a removal reached only one of etcd's two stores (etcd#20967).
@@ -127,7 +127,7 @@ function isMeantToReturn(node: ReachableNode, cluster: Cluster): boolean {
   const { sshDestination, details, data } = node;
   const formerMember = formerMemberOf(node, cluster);
   if (sshDestination === undefined || details.etcd === undefined || data === undefined) return false;
-  if (formerMember === undefined || !wasDroppedWithoutSuccessor(formerMember)) return false;
+  if (formerMember === undefined || !isExpectedBack(formerMember)) return false;
   return data.own === undefined ? data.setAside.length === 0 : data.own.memberId === formerMember.id;
 }
 

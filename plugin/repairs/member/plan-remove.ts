@@ -37,10 +37,12 @@ import { initialClusterEntry, planInitialClusterUpdate } from './update-initial-
 export interface RemovePlanInput extends PlanOrigin {
   readonly checkResult: RemoveCheckResult;
   readonly inspection: Cluster;
+  readonly isExpectedBack?: boolean | undefined;
 }
 
 /** @param target the node or member ID as the user gave it. @throws {Failure} the errors of planEtcdServersUpdate. */
-export function planRemove(target: string, { checkResult, inspection, now, id, by, cluster }: RemovePlanInput): Plan {
+export function planRemove(target: string, input: RemovePlanInput): Plan {
+  const { checkResult, inspection, isExpectedBack, now, id, by, cluster } = input;
   const leavingNode = checkResult.nodeState?.node;
   const { members, leader } = checkResult.membership;
   const remainingMembers = members.filter(
@@ -76,7 +78,7 @@ export function planRemove(target: string, { checkResult, inspection, now, id, b
         ...keyHandOverPhases(checkResult, otherStates),
         ...serversUpdate.phases,
         ...buildRemovalPhases(id, checkResult),
-        ...watchPhases(checkResult, { by, viaNodeStates }),
+        ...watchPhases(checkResult, { by, viaNodeStates, isExpectedBack }),
         ...initialClusterUpdate.phases,
       ],
       checkResult,
@@ -95,11 +97,18 @@ export function planRemove(target: string, { checkResult, inspection, now, id, b
  */
 export function watchPhases(
   { members, nodeState }: Pick<RemoveCheckResult, 'members' | 'nodeState'>,
-  { by, viaNodeStates }: { readonly by: string; readonly viaNodeStates: readonly NodeState[] },
+  options: Pick<RemovePlanInput, 'by' | 'isExpectedBack'> & { readonly viaNodeStates: readonly NodeState[] },
 ): Phase[] {
+  const { by, viaNodeStates, isExpectedBack } = options;
   const formerMembers = (nodeState === undefined ? members : [])
     .filter(({ name }) => name !== '')
-    .map(({ id, name, node = name, peerUrls }) => ({ node, id, name, peerUrls: [...peerUrls] }));
+    .map(({ id, name, node = name, peerUrls }) => ({
+      node,
+      id,
+      name,
+      peerUrls: [...peerUrls],
+      ...(isExpectedBack === true && { isExpectedBack }),
+    }));
   const phase = fencePhase({ leftOut: [], formerMembers, by }, viaNodeStates);
   return phase.steps.length === 0 ? [] : [{ ...phase, servesNewData: true }];
 }

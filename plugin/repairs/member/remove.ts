@@ -33,6 +33,8 @@ async function draftRemove(request: RemoveRequest, sources: RepairSources): Prom
   const removal = planRemove(member, {
     checkResult,
     inspection: cluster,
+    // `doctor --fix` removes a member only because its machine is away.
+    isExpectedBack: sources.consent.isAutomatic,
     ...newPlanOrigin('member-remove', connection),
   });
   const plan = withGuardRecorded(removal, cluster.nodeStates);

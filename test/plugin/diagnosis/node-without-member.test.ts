@@ -1,6 +1,6 @@
 /** Tests the finding for a node whose etcd is in no member list. */
 import { expect, test } from '@jest/globals';
-import { emptyRegistry } from '../../../core/cluster/access/register.ts';
+import { emptyRegistry, type FormerMemberRecord } from '../../../core/cluster/access/register.ts';
 import type { InspectedNode } from '../../../plugin/cluster/cluster.ts';
 import { copy } from '../repairs/nodes-with-data.ts';
 import { diagnose } from './checked.ts';
@@ -23,15 +23,18 @@ test.each([
 
 const [oldData, noData] = [copy(2, { 2: 25 }), { setAside: [], listenPeerUrls: [], peers: [] }];
 
-test.each<[string, string, Partial<InspectedNode>, boolean]>([
-  ['was removed while it was away', 'm-2345', { data: { ...noData, own: oldData } }, true],
-  ['was set up after a recovery, but has failed to join', 'v-2345', { data: noData }, true],
-  ['is not named in --ssh', 'm-2345', { data: { ...noData, own: oldData }, sshDestination: undefined }, false],
-  ['was replaced by another node', 'p-2345', { data: { ...noData, own: oldData } }, false],
-  ['came back once, and was retired later', 'm-2345', { data: { ...noData, setAside: [oldData] } }, false],
-  ['has had another member since', 'm-2345', { data: { ...noData, own: { ...oldData, memberId: 'b007' } } }, false],
-])('decides whether --fix adds a node that %s', (_, operation, facts, isAdded) => {
-  const formerMembers = [{ node: 'cp3', name: 'cp3', id: oldData.memberId, peerUrls: [], operation, at: inDays(0) }];
+const byFix = { operation: 'm-2345', isExpectedBack: true } as const;
+
+test.each<[string, Pick<FormerMemberRecord, 'operation' | 'isExpectedBack'>, Partial<InspectedNode>, boolean]>([
+  ['--fix removed while it was away', byFix, { data: { ...noData, own: oldData } }, true],
+  ['the user removed while it was away', { operation: 'm-2345' }, { data: { ...noData, own: oldData } }, false],
+  ['was set up after a recovery, but has failed to join', { operation: 'v-2345' }, { data: noData }, true],
+  ['is not named in --ssh', byFix, { data: { ...noData, own: oldData }, sshDestination: undefined }, false],
+  ['was replaced by another node', { operation: 'p-2345' }, { data: { ...noData, own: oldData } }, false],
+  ['came back once, and was retired later', byFix, { data: { ...noData, setAside: [oldData] } }, false],
+  ['has had another member since', byFix, { data: { ...noData, own: { ...oldData, memberId: 'b007' } } }, false],
+])('decides whether --fix adds a node that %s', (_, removal, facts, isAdded) => {
+  const formerMembers = [{ node: 'cp3', name: 'cp3', id: oldData.memberId, peerUrls: [], ...removal, at: inDays(0) }];
   const access = { node: 'cp1', listening: true, register: { ...emptyRegistry, formerMembers } };
   const nodes = [...[0, 1].map((at) => ({ member: member(at, ['cp1', 'cp2']) })), exits('removed from the cluster')];
   const cluster = inspected(nodes, { ofNodes: [{ access }, {}, { sshDestination: 'root@cp3', ...facts }] });

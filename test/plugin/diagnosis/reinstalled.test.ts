@@ -1,6 +1,6 @@
 /** Tests what doctor does about etcd machines that were reinstalled. */
 import { expect, test } from '@jest/globals';
-import { emptyRegistry, fencesOfReplacedNode } from '../../../core/cluster/access/register.ts';
+import { emptyRegistry, fencesOfReplacedNode, type FormerMemberRecord } from '../../../core/cluster/access/register.ts';
 import type { NodeDetails } from '../../../core/base/protocol/inspection.ts';
 import type { InspectedNode } from '../../../plugin/cluster/cluster.ts';
 import { reportRemedy } from '../../../plugin/diagnosis/remedy.ts';
@@ -83,18 +83,29 @@ test("a bare machine that isn't in --ssh is only advised", () => {
   expect(advice).toContain('member replace cp3 --ssh');
 });
 
-test.each<[string, string, string[]]>([
-  ['comes back after a recovery', 'v-2345', ['member replace cp2 --ssh ssh-2']],
-  ['comes back after a restore', 'r-2345', ['member replace cp2 --ssh ssh-2']],
-  ['comes back if its member was removed while it was away', 'm-2345', ['member replace cp2 --ssh ssh-2']],
-  ['stays out if another node has taken its place', 'p-2345', []],
-])('a bare machine without a member %s', (_, operation, expected) => {
+test.each<[string, Pick<FormerMemberRecord, 'operation' | 'isExpectedBack'>, string[]]>([
+  ['comes back after a recovery', { operation: 'v-2345' }, ['member replace cp2 --ssh ssh-2']],
+  ['comes back after a restore', { operation: 'r-2345' }, ['member replace cp2 --ssh ssh-2']],
+  [
+    'comes back if --fix removed its member',
+    { operation: 'm-2345', isExpectedBack: true },
+    ['member replace cp2 --ssh ssh-2'],
+  ],
+  ['stays out if the user removed its member', { operation: 'm-2345' }, []],
+  ['stays out if another node has taken its place', { operation: 'p-2345' }, []],
+])('a bare machine without a member %s', (_, removal, expected) => {
   const formerMembers = [
-    { ...listed(names)[1], node: 'cp2', name: 'member-2', peerUrls: [], operation, at: inDays(0) },
+    { ...listed(names)[1], node: 'cp2', name: 'member-2', peerUrls: [], ...removal, at: inDays(0) },
   ];
   const access = { node: 'cp1', listening: true, register: { ...emptyRegistry, formerMembers } };
   const changes = [running(0, ['member-1']), bare(1), bare(2)];
   expect(diagnosisOf(changes, [{ access }]).remedies).toEqual(expected);
+});
+
+test('a bare machine whose member the user removed is still told how to come back', () => {
+  const formerMembers = [{ node: 'cp2', name: 'member-2', peerUrls: [], operation: 'm-2345', at: inDays(0) }];
+  const access = { node: 'cp1', listening: true, register: { ...emptyRegistry, formerMembers } };
+  expect(diagnosisOf([running(0, ['member-1']), bare(1)], [{ access }]).advice).toContain('member replace cp2 --ssh');
 });
 
 test('a bare machine comes back if only its fence shows that it had a member', () => {

@@ -60,8 +60,9 @@ export const nodeResetRule: Rule = (cluster) => {
     const member = members.find((candidate) => candidate.node === name);
     const isMember = member !== undefined;
     const formerMember = formerMemberOf(node, cluster);
-    const hadMember =
-      isMember || (formerMember === undefined ? wasLeftOut(name, cluster) : wasDroppedWithoutSuccessor(formerMember));
+    const isExpected =
+      isMember || (formerMember === undefined ? wasLeftOut(name, cluster) : isExpectedBack(formerMember));
+    const hadMember = isExpected || isOperationIdOfKind('member-remove', formerMember?.operation ?? '');
     if (controlPlane?.wasReset !== true && (details.bare === undefined || !hadMember)) return [];
     const isEtcdMachine = isExternal && hadMember;
     const summary = isEtcdMachine ? `${name} has no etcd, as after a reinstall` : describeReset([node]);
@@ -76,11 +77,11 @@ export const nodeResetRule: Rule = (cluster) => {
       hasReplacedMember(details.bare, member?.peerUrls ?? []);
     const isEmpty = controlPlane?.hasFailedJoin !== true && controlPlane?.putBack === undefined;
     // An address alone may have gone to a worker since the member was removed.
-    const wasControlPlane = hadMember || formerMember?.node === name;
+    const wasControlPlane = isExpected || formerMember?.node === name;
     const isInItsPlace = hasReplacedMember(details.bare ?? { addresses: [...node.addresses] }, member?.peerUrls ?? []);
     const canBringBack = isKubeadmNode
       ? wasControlPlane && isInItsPlace && isEmpty && controlPlane?.wasReset === true && member?.status === undefined
-      : isSystemd && hadMember && isGone;
+      : isSystemd && isExpected && isGone;
     const isAutomatic = canBringBack && sshDestination !== undefined;
 
     const steps: Advice[] = moveRestoredDataSteps(node);
@@ -112,9 +113,9 @@ export const nodeResetRule: Rule = (cluster) => {
   });
 };
 
-/** Operations record only the members whose machines they couldn't stop. `member replace` fills the place with another. */
-export function wasDroppedWithoutSuccessor({ operation }: FormerMemberRecord): boolean {
-  return replacesClusterData(operation) || isOperationIdOfKind('member-remove', operation);
+/** Whether the member was dropped only to get on without its machine, rather than removed or replaced by the user. */
+export function isExpectedBack(member: FormerMemberRecord): boolean {
+  return replacesClusterData(member.operation) || member.isExpectedBack === true;
 }
 
 export function formerMemberOf({ name, details }: ReachableNode, { nodes }: Cluster) {

@@ -169,12 +169,14 @@ describe('removing a member', () => {
 });
 
 test('watches a removed member only if it could not be stopped', () => {
-  const fenceIn = (setup: ClusterSetup) => {
+  const fenceIn = (setup: ClusterSetup, isExpectedBack?: boolean) => {
     const inspection = inspectionOf(setup);
-    const origin = { id: 'm-23456', now: new Date(), by: 'anna', cluster: inspection.identity };
+    const origin = { id: 'm-23456', now: new Date(), by: 'anna', cluster: inspection.identity, isExpectedBack };
     const { phases } = planRemove('cp3', { ...origin, inspection, checkResult: checkRemove('cp3', inspection) });
     return phases.find(({ name }) => name === 'fence')?.steps;
   };
   expect(fenceIn({ standings: { cp3: 'off' } })).toMatchObject([{ does: { nodes: [], watch: [{ id: 'a003' }] } }]);
   expect(fenceIn({})).toBeUndefined();
+  expect(fenceIn({ standings: { cp3: 'off' } })).not.toHaveProperty('0.does.watch.0.isExpectedBack');
+  expect(fenceIn({ standings: { cp3: 'off' } }, true)).toHaveProperty('0.does.watch.0.isExpectedBack', true);
 });
