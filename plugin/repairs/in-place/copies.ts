@@ -25,7 +25,7 @@ export interface DataCopy {
   /** Set for a backup in a store. */
   readonly store?: string;
   /** Set for a data folder, unlike a snapshot. */
-  readonly folder?: FolderOnNode;
+  readonly folder?: FolderOnNode | undefined;
   /** The UID of the kube-system namespace, if it can be read. */
   readonly uid: string | undefined;
   readonly createdAt?: string | undefined;
@@ -37,10 +37,19 @@ export interface DataCopy {
   readonly isLeftBehind?: boolean;
 }
 
+/** A place where another copy may be. */
+export interface SearchGap {
+  /** A clause. */
+  readonly why: string;
+  /** The latest time at which that copy can have been taken, if known. */
+  readonly time?: string;
+  /** Set for a backup that we know of, but may not choose. */
+  readonly revision?: number;
+}
+
 export interface CopySearch {
   readonly copies: readonly DataCopy[];
-  /** Where another copy may be, as clauses. `time` is set if that copy can't be newer. */
-  readonly gaps: readonly { readonly why: string; readonly time?: string }[];
+  readonly gaps: readonly SearchGap[];
 }
 
 /** A copy that was last written this long before the newest one is from before the outage, and tells no other story. */
@@ -64,6 +73,15 @@ export function contains(copy: DataCopy, other: DataCopy): boolean {
   // folder's time may be that of etcd's last start, or precede a snapshot of an idle member.
   const isLater = copy.time >= other.time || copy.revision === other.revision;
   return (copy.uid ?? other.uid) === other.uid && copy.revision >= other.revision && isLater;
+}
+
+/** Whether the gap may hide writes that `copy` lacks. */
+function mayHoldMore({ time, revision }: SearchGap, copy: DataCopy): boolean {
+  if (time === undefined) return true;
+  // etcd renews a folder's time at each start, also on a disk that was set back. Only the revision shows that.
+  if (revision !== undefined) return !contains(copy, { ...copy, folder: undefined, time, revision });
+  // Without an API server, a running etcd soon stops writing, while its backups go on.
+  return time > copy.time && copy.folder?.isInUse !== true;
 }
 
 /**
@@ -156,7 +174,7 @@ function snapshotFlags({ ref, store }: DataCopy): string[] {
   return ['--snapshot', ref, ...(store === undefined ? [] : ['--store', store])];
 }
 
-function noCopyRefusal(gaps: CopySearch['gaps']): Failure {
+function noCopyRefusal(gaps: readonly SearchGap[]): Failure {
   const overrule = { when: 'if you have a snapshot elsewhere', flags: ['--snapshot', 'FILE'] };
   return refusalFailure({
     reason: 'no-copy',
@@ -192,7 +210,7 @@ export function lossesOf(
   const losses = [...otherStories, ...laterFolders]
     .filter((other) => !contains(copy, other))
     .map((other) => `what only ${other.ref} has (${describeCopy(other)})`);
-  const unseen = gaps.filter((gap) => gap.time === undefined || gap.time > time).map(({ why }) => why);
+  const unseen = gaps.filter((gap) => mayHoldMore(gap, copy)).map(({ why }) => why);
   if (unseen.length > 0) losses.push(`whatever a newer copy may have (${unseen.slice(0, maxListedCopies).join('; ')})`);
   // A folder that etcd has itself written to until this outage was moved. Any other is an older copy.
   const isMembersData = (candidate: DataCopy) =>

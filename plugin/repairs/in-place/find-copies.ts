@@ -19,7 +19,14 @@ import { unpackSalvageFiles } from '../../snapshot-files/unpack-salvage-files.ts
 import { loadDecryptionKeys } from '../../snapshot-source/identities.ts';
 import { fetchNewestBackupPerStore } from '../../snapshot-source/stored-backups.ts';
 import { saveHistory } from '../salvage/salvage.ts';
-import { byLastWrite, copyOfFolder, type CopySearch, type DataCopy, type FolderOnNode } from './copies.ts';
+import {
+  byLastWrite,
+  copyOfFolder,
+  type CopySearch,
+  type DataCopy,
+  type FolderOnNode,
+  type SearchGap,
+} from './copies.ts';
 
 const searchTimeoutMs = 60_000;
 
@@ -92,7 +99,7 @@ async function searchStores(
   { connection, cluster }: SearchedCluster,
   { context, access: flags = {} }: PlanningContext,
 ): Promise<CopySearch> {
-  const gaps: CopySearch['gaps'][number][] = [];
+  const gaps: SearchGap[] = [];
   const terminal = { ...context.terminal, doubt: (message: Message) => void gaps.push({ why: String(message) }) };
   const answering = { ...connection, nodes: connection.nodes.filter(({ name }) => nodes.includes(name)) };
   const backups = await fetchNewestBackupPerStore({
@@ -101,7 +108,7 @@ async function searchStores(
     open: () => Promise.resolve(answering),
   });
   const copies = backups.flatMap(({ stored, displayName, clusterUid, revision, takenAt: time }) => {
-    if (stored === undefined) gaps.push({ why: `${displayName} is used only if you name it`, time });
+    if (stored === undefined) gaps.push({ why: `${displayName} is used only if you name it`, time, revision });
     const copy = { uid: clusterUid ?? cluster.identity.uid, revision, time, isOpenToOthers: false };
     return stored === undefined ? [] : { ...copy, ref: stored.name, store: stored.store };
   });

@@ -168,8 +168,20 @@ test.each([
   ['a search was cut short', { why: 'cut short' }, 'whatever a newer copy may have (cut short)'],
   ['a newer file was not checked', { why: 'encrypted', time: ago(0) }, 'whatever a newer copy may have (encrypted)'],
   ['only an older file was not checked', { why: 'encrypted', time: ago(5) }, ''],
+  [
+    'the disks were set back',
+    { why: 'unknown', time: ago(5), revision: 200 },
+    'whatever a newer copy may have (unknown)',
+  ],
+  ['a dead node has backed up the same data', { why: 'unknown', time: ago(0), revision: 100 }, ''],
 ])("says what the members' data may lack if %s", (_, gap, expected) => {
   expect(lossesOfFirst({ copies: [folder('cp1', 100), ...others], gaps: [gap] })).toBe(expected);
+});
+
+test("doesn't take the encrypted backups of an idle etcd for newer data", () => {
+  const copies = [folder('cp1', 100, { isInUse: true }), ...others];
+  expect(lossesOfFirst({ copies, gaps: [{ why: 'encrypted', time: ago(0) }] })).toBe('');
+  expect(lossesOfFirst({ copies, gaps: [{ why: 'unknown', time: ago(5), revision: 200 }] })).toContain('newer copy');
 });
 
 test('says where it could not look if it finds no copy', () => {

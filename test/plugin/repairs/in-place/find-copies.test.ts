@@ -45,6 +45,10 @@ test("finds a store's backup although no agent has a record of it", async () => 
   });
 });
 
+test("keeps the revision of a backup that may be a clone's, since the disks may have been set back", async () => {
+  expect((await search({ stored: [backup] })).gaps).toMatchObject([{ time: takenAt, revision: 7 }]);
+});
+
 test.each<[string, Answers, RegExp]>([
   ['the search for folders is cut short', { folders: { stoppedAt: '/mnt' } }, /search on cp1 .* in \/mnt$/],
   ['the search for snapshots is cut short', { search: { stoppedAt: '/home' } }, /search on cp1 .* in \/home$/],
