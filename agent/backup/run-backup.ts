@@ -24,6 +24,7 @@ import {
   type Settings,
 } from './newer-settings.ts';
 import type { StoreHandle } from './node-stores.ts';
+import { causeOfFailedRun, wasCancelled } from './schedule/time-limit.ts';
 import { takeBackup, type BackupResult, type TakeBackupOptions } from './take.ts';
 
 /** A request to take a backup now. */
@@ -82,10 +83,10 @@ export async function runBackup(
     onEvent({ event: 'done', name, manifest, storedBytes, ...times, whyUnrecorded: backups.records.whyUnsaved });
     return record;
   } catch (error) {
-    const failure = failureToRecord(error, backups.node);
+    const failure = failureToRecord(causeOfFailedRun(error, signal), backups.node);
     const record: RunRecord = { ...recordFieldsOf(attempt), result: 'failed', failure };
-    // It is no failure if the user cancelled the backup, or if another node was quicker with the same increment.
-    const isCancelled = spec.by !== undefined && signal.aborted;
+    // It is no failure if the backup was cancelled, or if another node was quicker with the same increment.
+    const isCancelled = wasCancelled(signal) || (spec.by !== undefined && signal.aborted);
     const isTaken = spec.open !== undefined && failure.reason === 'store-file-exists';
     if (!isCancelled && !isTaken) await backups.records.append(record);
     onEvent({ event: 'failed', tookMs: tookMs(), failure });

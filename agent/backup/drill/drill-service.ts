@@ -18,6 +18,7 @@ import type { HostFilesystem } from '../../host/fs/root.ts';
 import { isScheduleEncrypted, type BackupService } from '../backup-service.ts';
 import { findLocalApiServerProgram } from '../open/scratch-workspace.ts';
 import { runBackup } from '../run-backup.ts';
+import { causeOfFailedRun, wasCancelled } from '../schedule/time-limit.ts';
 import { drillFolder, runRestoreDrill, cleanUpDrill, type DrillHost, type RestoreDrillOptions } from './drill.ts';
 import { findBackupToDrill } from './find-backup.ts';
 
@@ -252,7 +253,7 @@ export class DrillService {
         this.#isBusy = false;
       }
     } catch (error) {
-      const failure = failureToRecord(error, this.#host.node);
+      const failure = failureToRecord(causeOfFailedRun(error, signal), this.#host.node);
       finalEvent = {
         event: 'failed',
         ...omitUndefined({ part: currentPhase }),
@@ -261,7 +262,7 @@ export class DrillService {
       };
       const isBackupFault = backupFaultReasons.has(failure.reason) && !signal.aborted;
       // A manual drill that couldn't test a backup, as with a missing key or a mistyped name, concerns only its user.
-      isRecorded = schedule !== undefined || (isBackupFault && chosenBackup !== undefined);
+      isRecorded = (schedule !== undefined && !wasCancelled(signal)) || (isBackupFault && chosenBackup !== undefined);
       const verdict = isBackupFault ? verdictFields() : {};
       record = { ...recordFields, ...verdict, endedAt: new Date().toISOString(), result: 'failed', failure };
     }

@@ -11,3 +11,16 @@ export function backupDeadline(name: string, kind: RunRecord['kind'], limitMs: n
   });
   return new Deadline(limitMs, signal, failure);
 }
+
+/**
+ * Whether a run was ended because the agent is stopping or its caller has left, which says nothing about the backups. A
+ * time limit and a change of the schedule abort with a failure instead.
+ */
+export function wasCancelled(signal: AbortSignal): boolean {
+  return signal.aborted && !(signal.reason instanceof Failure);
+}
+
+/** Why a run has failed. Node.js hides the reason for an abort behind an error of its own, which would look like a bug. */
+export function causeOfFailedRun(error: unknown, signal: AbortSignal): unknown {
+  return signal.aborted && !(error instanceof Failure) ? signal.reason : error;
+}

@@ -2,6 +2,7 @@
 import { mkdirSync, readdirSync, writeFileSync } from 'node:fs';
 import { duplexPair } from 'node:stream';
 import { join } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { afterEach, beforeEach, describe, expect, jest, test } from '@jest/globals';
 import type * as v from 'valibot';
 import { AgentIdentity } from '../../../agent/access/agent-identity.ts';
@@ -9,6 +10,7 @@ import { createInstallationClient } from '../../../agent/access/installation.ts'
 import { PeerAgentClient } from '../../../agent/access/peers.ts';
 import { AccessStateStore } from '../../../agent/access/store.ts';
 import { BackupService } from '../../../agent/backup/backup-service.ts';
+import { DrillService } from '../../../agent/backup/drill/drill-service.ts';
 import { backupRoutes } from '../../../agent/backup/routes.ts';
 import { runBackup } from '../../../agent/backup/run-backup.ts';
 import { readConfiguration } from '../../../agent/configuration.ts';
@@ -18,6 +20,7 @@ import { createAgentServer } from '../../../agent/http/server.ts';
 import { createCertificateAuthority } from '../../../core/cluster/access/certificates.ts';
 import type { AgentRequest } from '../../../core/api/routes/endpoint.ts';
 import { storeApi } from '../../../core/api/routes/stores.ts';
+import { Failure } from '../../../core/base/errors/failure.ts';
 import { askAnyAgent } from '../../../plugin/connect/agent/ask-agents.ts';
 import type { ClusterConnection } from '../../../plugin/connect/agent/connection.ts';
 import { AgentProxiedStore } from '../../../plugin/stores/through-agent.ts';
@@ -127,6 +130,23 @@ describe('the agent leaves the store as it is', () => {
     expect(await runBackup(agent.backups, { store, cluster, schedule }, signal, () => undefined)).toMatchObject({
       failure: { reason: 'backup-of-other-cluster' },
     });
+  });
+
+  test.each([
+    ['the agent stops, and records no failure', undefined, []],
+    ['its time is up, and records why', new Failure({ reason: 'backup-too-slow', what: '' }), ['backup-too-slow']],
+  ])('if a scheduled run ends because %s', async (_, reason, expected) => {
+    const { backups } = agent;
+    const aborted = AbortSignal.abort(reason);
+    const waitForAbort = () => sleep(1_000, undefined as never, { signal: aborted });
+    jest.spyOn(backups, 'member').mockImplementation(waitForAbort);
+    jest.spyOn(backups, 'whyBlocked').mockImplementation(waitForAbort);
+    const schedule = { name: 'main', tick: new Date().toISOString() };
+    await runBackup(backups, { store, cluster, schedule }, aborted, () => undefined);
+    const drills = new DrillService(backups, backups.dependencies.operations.root);
+    await drills.drillStored({ store, snapshot: 'a.db', schedule }, aborted, () => undefined);
+    const recorded = backups.records.all.map(({ failure }) => failure?.reason);
+    expect(recorded).toEqual([...expected, ...expected]);
   });
 
   test.each([
