@@ -1,5 +1,6 @@
 import { mkdir, readdir, rm, rmdir, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import { foundEmptyFileName } from '../../core/base/protocol/new-machine.ts';
 import { backupRecordFiles } from '../../core/backups/record-files.ts';
 import { messageOf } from '../../core/base/errors/failure.ts';
 import { apiServerFolder, scratchClustersFolder } from '../api-server/api-server-program.ts';
@@ -38,7 +39,7 @@ export async function removeInstalledAgent(
   if (configuration.residence !== undefined) await (await chooseSupervisor(configuration)).remove();
   await removeProgram(configuration);
   await removeKeptUpload(configuration.hostRoot);
-  await removeFrom(stateDirectory, [templatesFileName]);
+  await removeFrom(stateDirectory, [templatesFileName, foundEmptyFileName]);
   const recordsFolder = join(stateDirectory, backupRecordsFolder);
   if (keepKeys) {
     await mkdir(recordsFolder, { recursive: true, mode: 0o700 });

@@ -1,5 +1,9 @@
 /** Decides whether this machine may hold the data that a fence is about. */
-import { catchFailure, Failure } from '../../core/base/errors/failure.ts';
+import { readFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import { catchFailure, Failure, fallbackOn } from '../../core/base/errors/failure.ts';
+import { foundEmptyFileName } from '../../core/base/protocol/new-machine.ts';
+import type { FenceRecord } from '../../core/cluster/access/register.ts';
 import type { Workload } from '../../core/cluster/operation/workload.ts';
 import { hasMemberFolder } from '../host/fs/paths.ts';
 import { findEtcdIncludingStopped } from '../inspect/inspect-for-operation.ts';
@@ -14,13 +18,21 @@ export async function isFreeOfOldData(
   stopped: readonly Workload[],
 ): Promise<boolean> {
   const { root, node, store } = operations;
-  const { etcd } = operations.dependencies;
+  const { etcd, fences, configuration } = operations.dependencies;
   // An open operation may have moved everything aside for a moment.
-  if ((await store.open()) !== undefined || !(await isEmptyMachine({ root, etcd }))) return false;
+  if ((await store.open()) !== undefined) return false;
+  const wasEmpty = await wasEmptyAfter(fences.ownFences(), configuration.stateDirectory);
+  if (!wasEmpty && !(await isEmptyMachine({ root, etcd }))) return false;
   // A manifest that was moved aside may name a data directory that we wouldn't think of.
   const workloads = [...stopped, ...(await listHeldPods(operations))];
   const manifests = await withStoppedManifests(await readManifests(root), workloads, root);
   const stoppedEtcd = await catchFailure(findEtcdIncludingStopped(manifests, { root, node, find: () => etcd.find() }));
   if (stoppedEtcd instanceof Failure) return stoppedEtcd.reason === 'etcd-not-found';
   return !(await hasMemberFolder(await root.localPath(stoppedEtcd.etcd.dataDir)));
+}
+
+/** Whether a restore has found this machine empty since these fences were set. */
+async function wasEmptyAfter(fences: readonly FenceRecord[], stateDirectory: string): Promise<boolean> {
+  const foundAt = await readFile(join(stateDirectory, foundEmptyFileName), 'utf8').catch(fallbackOn(['ENOENT'], ''));
+  return fences.every(({ at }) => Date.parse(at) < Date.parse(foundAt));
 }

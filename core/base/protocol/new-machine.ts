@@ -66,3 +66,9 @@ const nodeReadiness = v.object({
 });
 export type NodeReadiness = v.InferOutput<typeof nodeReadiness>;
 export const nodeReadinessReply = v.object({ nodes: v.array(nodeReadiness) });
+
+/**
+ * A file in the agent's state directory, with the time at which a restore found this machine empty and set up etcd on
+ * it. That happens before the agent is enrolled, so the agent can no longer see for itself that the machine was empty.
+ */
+export const foundEmptyFileName = 'found-empty';

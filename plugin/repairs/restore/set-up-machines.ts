@@ -13,6 +13,7 @@ import { nodeByAddress, type NodeAddresses } from '../../../core/cluster/view/no
 import { advise, nothingTouched, refusalFailure, type Failure } from '../../../core/base/errors/failure.ts';
 import type { NodeState } from '../../../core/cluster/operation/messages.ts';
 import { systemdNoStartDropIn } from '../../../core/cluster/operation/workload.ts';
+import { foundEmptyFileName } from '../../../core/base/protocol/new-machine.ts';
 import { minorOf } from '../../../core/base/versions/etcd-versions.ts';
 import { once } from '../../../core/base/async/once.ts';
 import { caIdentityOf } from '../../../core/cluster/certificates/identity.ts';
@@ -134,7 +135,8 @@ export async function draftEtcdMachineSetup(
     for (const machine of machines) {
       currentSources.progress.state(`setting up etcd on ${machine.node}`);
       const what = 'etcd could not be set up on this machine';
-      const upload = runRemoteScript(machine.login, { ...withFiles(script, serviceFilesOf(machine)), argv: [], what });
+      const files = serviceFilesOf(machine, new Date());
+      const upload = runRemoteScript(machine.login, { ...withFiles(script, files), argv: [], what });
       await withResumeHintOnInterrupt(upload, signal);
     }
     return await restore(currentSources);
@@ -183,7 +185,7 @@ export function stillFits(files: BundleFiles, currentFiles: readonly BundleFiles
 }
 
 /** The input of set-up-service.sh: the unit's files, and the certificates and keys in the folders that it reads. Pure. */
-export function serviceFilesOf({ files, unit }: SavedMachine): FileToSend[] {
+export function serviceFilesOf({ files, unit }: SavedMachine, now: Date): FileToSend[] {
   const index = readBundleIndex(files);
   const flagFiles = [...(filesInComponentFlags('etcd', files)?.values() ?? [])];
   const keyFolders = flagFiles.map((path) => posix.dirname(path));
@@ -223,6 +225,7 @@ export function serviceFilesOf({ files, unit }: SavedMachine): FileToSend[] {
     toList('folders', folders.map(ownerLine)),
     toList('owners', entries.map(ownerLine)),
     toFile(`root${noStartDropIn.path}`, Buffer.from(noStartDropIn.text), 0o644),
+    toFile(`root/var/lib/kubectl-etcd/${foundEmptyFileName}`, Buffer.from(now.toISOString())),
     ...entries.map(({ path }) => toFile(`root${path}`, files.get(path) ?? Buffer.alloc(0))),
   ];
 }

@@ -57,8 +57,14 @@ test.each([
 
 test("a machine gets etcd's files and a drop-in that keeps etcd stopped, but not the agents' keys", () => {
   const machine = findSavedMachine({ name: 'etcd1', addresses: ['10.0.0.1'] }, [saved]);
-  const paths = (machine ? serviceFilesOf(machine) : []).flatMap(({ path }) => /^root(.*)/.exec(path)?.[1] ?? []);
-  expect(paths).toEqual([expect.stringContaining('etcd.service.d/'), ...Object.keys(service).sort()]);
+  const paths = (machine ? serviceFilesOf(machine, new Date()) : []).flatMap(
+    ({ path }) => /^root(.*)/.exec(path)?.[1] ?? [],
+  );
+  expect(paths).toEqual([
+    expect.stringContaining('etcd.service.d/'),
+    '/var/lib/kubectl-etcd/found-empty',
+    ...Object.keys(service).sort(),
+  ]);
 });
 
 const usual = { backupOf: 'ours', installed: '3.5.21', confirmed: 'prod', state: {} };
