@@ -61,7 +61,7 @@ const add = defineCommand({
   name: 'add',
   summary: 'Add a member on a control-plane node that has none',
   details:
-    "The node needs an agent. If it lacks etcd's manifest or certificates, they are created; if it lacks etcd's certificate authority, that is copied from a healthy node with its private key.\n\nThe new member copies the data of the others before it votes. Then the manifests of the other members are updated, one node at a time.\n\nWith --endpoints, only adds the member to the list, at --peer-urls, and prints the settings that you start it with.",
+    "The node needs an agent. If it lacks etcd's manifest or certificates, they are created; if it lacks etcd's certificate authority, that is copied from a healthy node. Its private key comes along only on a kubeadm control plane, or if all other machines have it.\n\nThe new member copies the data of the others before it votes. Then the manifests of the other members are updated, one node at a time.\n\nWith --endpoints, only adds the member to the list, at --peer-urls, and prints the settings that you start it with.",
   arguments: { '<node>': "Node to add the member on; with --endpoints, the member's name" },
   connect: 'operation',
   flags: {

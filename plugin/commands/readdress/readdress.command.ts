@@ -12,7 +12,7 @@ import {
 export const readdress = defineCommand({
   name: 'readdress',
   summary: 'Move the control plane to the new IP addresses of its machines',
-  details: `Replaces the addresses in etcd's flags and member list, certificates, manifests, kubeconfigs, the kubelet's settings, /etc/hosts and kubeadm's ConfigMaps. Works for one node or all, with or without quorum, and keeps all data.
+  details: `Replaces the addresses in etcd's flags and member list, certificates, manifests, kubeconfigs, the kubelet's settings, /etc/hosts and kubeadm's ConfigMaps. Works for one node or all. With quorum, it keeps all data. Without quorum, it recovers the cluster from its most up-to-date member.
 
 The machines must already have their new addresses. Without arguments, each node proposes its own. Workers are updated too, if --ssh names them. If it is interrupted, run it again.`,
   connect: 'operation',
