@@ -1,4 +1,4 @@
-/** hack/bench: measures the product against the standard tools and writes the results to RESULTS.md. */
+/** hack/bench: measures the product against the standard tools and writes the results to docs/figures.md. */
 import { existsSync } from 'node:fs';
 import { mkdir, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
@@ -12,7 +12,7 @@ import { measureParts, parts } from './parts.ts';
 import { renderResults, renderTable, sectionsToKeep } from './results.ts';
 import { runTimed } from './run-timed.ts';
 
-const help = `hack/bench: builds dist/, measures it, and replaces those parts of test/bench/RESULTS.md.
+const help = `hack/bench: builds dist/, measures it, and replaces those parts of docs/figures.md.
 
   hack/bench [PART...] [flags]     PARTs (default: all): ${parts.join(', ')}
 
@@ -20,7 +20,7 @@ const help = `hack/bench: builds dist/, measures it, and replaces those parts of
   --no-write         only print the results
   --small            small sizes and one round, to try the benchmark itself; implies --no-write
   --megabytes N      the size of the databases (default 1000, or 100 with --small)
-  --out FILE         write there instead of test/bench/RESULTS.md
+  --out FILE         write there instead of docs/figures.md
   --directory DIR    where databases go; scale needs 40 GB (default ${tmpdir()})
   --kubectl PATH     the kubectl for the parts without the lab (default: the one on PATH)
 
@@ -38,7 +38,7 @@ const { values: flags, positionals } = parseArgs({
     rounds: { type: 'string' },
     'no-write': { type: 'boolean', default: false },
     megabytes: { type: 'string' },
-    out: { type: 'string', default: join(import.meta.dirname, 'RESULTS.md') },
+    out: { type: 'string', default: join(checkout, 'docs/figures.md') },
     directory: { type: 'string', default: tmpdir() },
     kubectl: { type: 'string', default: 'kubectl' },
   },
@@ -115,6 +115,6 @@ async function openPage(path: string): Promise<(part: string, text: string) => P
   }
   return async (part, text) => {
     const inOrder = [...sections.set(part, text)].sort(([one], [other]) => parts.indexOf(one) - parts.indexOf(other));
-    await writeFile(path, renderResults(origin, new Map(inOrder)));
+    await writeFile(path, renderResults(origin, new Map(inOrder), page));
   };
 }

@@ -28,7 +28,7 @@ test.each([
   ['agent/main.ts', false],
   ['package-lock.json', false],
   ['core/cluster/etcd/DESIGN.md', true],
-  ['test/bench/RESULTS.md', true],
+  ['docs/figures.md', true],
 ])('after a commit to %s, the code is the same: %s', (path, isSame) => {
   const before = currentOrigin(repository);
   commit(path);
@@ -40,7 +40,7 @@ test('treats an unknown commit as other code', () => {
 });
 
 test('refuses uncommitted changes to the product, but not to the results', () => {
-  write('test/bench/RESULTS.md');
+  write('docs/figures.md');
   expect(currentOrigin(repository).commit).toMatch(/^[0-9a-f]{8}$/);
   write('core/second.ts');
   expect(() => currentOrigin(repository)).toThrow(/--no-write:\n\?\? core\/second.ts$/);

@@ -1,6 +1,6 @@
 import { expect, test } from '@jest/globals';
 import { comparisonTable } from './figures.ts';
-import { renderResults, renderTable, sectionsToKeep } from './results.ts';
+import { endOfBenchmark, renderResults, renderTable, sectionsToKeep } from './results.ts';
 
 const section = (title: string) =>
   renderTable({ title, columns: ['work', 'time'], rows: [['status', '1 s']], notes: ['fast'] });
@@ -13,6 +13,13 @@ const page = renderResults(origin, sections);
 
 test('keeps the sections that were measured on the same code and machine', () => {
   expect(sectionsToKeep(page, origin.machine, (commit) => commit === origin.commit)).toEqual(sections);
+});
+
+test('keeps the figures at the end of the page, and takes them for no section', () => {
+  const rest = `${endOfBenchmark}\n## Counts\n`;
+  const rewritten = renderResults(origin, sections, `an older page\n${rest}`);
+  expect(rewritten).toBe(`${page}\n${rest}`);
+  expect(sectionsToKeep(rewritten, origin.machine, () => true)).toEqual(sections);
 });
 
 test.each([

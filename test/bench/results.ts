@@ -20,12 +20,20 @@ Memory is a process's peak resident size.
 
 The lab is a real three-node kubeadm cluster with Kubernetes 1.34 and etcd 3.5. Its nodes, the stores and the plugin all share one machine, so work that real nodes
 would do side by side adds up here. The machine is virtual and its speed varies, so trust the ratios and the spread more than the seconds.
-Databases hold generated Kubernetes objects. \`hack/bench\` writes this page.`;
+Databases hold generated Kubernetes objects. \`hack/bench\` writes this page, except for the counts at its end.`;
+
+/** The figures below this line come from tests, and don't depend on the benchmark's commit or machine. */
+export const endOfBenchmark = '<!-- hack/bench keeps the rest of this page. -->';
 
 /** Each section starts with a marker, so that a later run can replace it. */
-export function renderResults({ commit, machine }: Origin, sections: ReadonlyMap<string, string>): string {
+export function renderResults(
+  { commit, machine }: Origin,
+  sections: ReadonlyMap<string, string>,
+  oldPage = '',
+): string {
   const parts = [...sections].map(([part, text]) => `<!-- ${part} -->\n${text}`);
-  return [`# Figures\n${method}\n\nMeasured on commit ${commit}, with ${machine}.\n`, ...parts].join('\n');
+  const rest = oldPage.includes(endOfBenchmark) ? [oldPage.slice(oldPage.indexOf(endOfBenchmark))] : [];
+  return [`# Figures\n${method}\n\nMeasured on commit ${commit}, with ${machine}.\n`, ...parts, ...rest].join('\n');
 }
 
 /**
