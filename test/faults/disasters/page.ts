@@ -10,11 +10,11 @@ export const pageFile = join(import.meta.dirname, '../../../docs/reference/disas
 const introduction = `# Disasters, and what \`doctor --fix\` does about them
     kubectl etcd doctor --fix
 
-Find your symptom or etcd's error below. Each row is [a test](tested.md) that breaks a real etcd cluster, and then runs
-[this command](doctor-checks.md#what---fix-does). If a repair would lose data, it asks first.
+Find your symptom or etcd's error below. Each symptom is [a test](tested.md) that breaks a real etcd cluster, and then runs
+[this command](doctor-checks.md#what---fix-does). Nothing is lost unless the row says so, and the command then asks first.
 
-The column "members" is the size of the cluster in the test: one etcd member, three, or both ("1, 3"). The size matters,
-because a lone member has no other member to copy data from.
+The column "members" is the size of the cluster in the test. The size matters, because a lone member has no other member
+to copy data from.
 
 The command also works if you [never installed the agents](../guides/outage.md), with two limits. It doesn't know your
 backup stores, so run \`restore\` yourself if you need a backup from one. It also can't tell that a node's disk was reset
@@ -26,29 +26,45 @@ to an older copy, so run \`member rejoin\` for such a node.
 export function page(): string {
   const sections = Object.entries(catalogue).map(([heading, disasters]) => {
     const alike = Map.groupBy(disasters, ({ symptom, cure, lost }) => [symptom, cure, lost].join());
-    const rows = [...alike.values()].map((same) => row(same[0], same.map(({ members }) => members).join(', ')));
-    return section(heading, rows);
+    const cases = [...alike.values()].flatMap((same) =>
+      same.slice(0, 1).map((disaster) => caseOf(disaster, same.map(({ members }) => members).join(', '))),
+    );
+    return section(heading, cases);
   });
-  const labRows = Object.values(onLab).map((disaster) => row(disaster, '1, 3'));
-  return [introduction, ...sections, section('Whole kubeadm clusters, with a worker', labRows), nextToEtcd()].join(
+  const labCases = Object.values(onLab).map((disaster) => caseOf(disaster, '1, 3'));
+  return [introduction, ...sections, section('Whole kubeadm clusters, with a worker', labCases), nextToEtcd()].join(
     '\n',
   );
 }
 
 function nextToEtcd(): string {
-  const rows = [
-    ...Object.values(mishaps).map((each) => row(each, '1')),
-    ...Object.values(clusterMishaps).map((each) => row(each, String(each.members))),
+  const cases = [
+    ...Object.values(mishaps).map((each) => caseOf(each, '1')),
+    ...Object.values(clusterMishaps).map((each) => caseOf(each, String(each.members))),
   ];
-  return `${section('Next to etcd', rows)}\nTo [undo a bad edit](../guides/control-plane.md#undo-a-bad-edit), \`doctor\` needs an earlier copy of the file.\nIf it finds none, it tells you what to correct.\n`;
+  return `${section('Next to etcd', cases)}\nTo [undo a bad edit](../guides/control-plane.md#undo-a-bad-edit), \`doctor\` needs an earlier copy of the file.\nIf it finds none, it tells you what to correct.\n`;
 }
 
-function section(heading: string, rows: readonly string[]): string {
-  const head = '| symptom | members | error | what happens | what is lost |\n|---|---|---|---|---|';
-  return `## ${heading}\n${head}\n${rows.join('')}`;
+interface Case {
+  /** The symptom, with etcd's error if it has one. */
+  readonly symptom: string;
+  readonly sizes: string;
+  /** The repair, and what it loses. */
+  readonly outcome: string;
 }
 
-function row(disaster: Described | undefined, sizes: string): string {
-  const { symptom, error, cure, lostByHand, lost = lostByHand ?? 'Nothing.' } = disaster ?? {};
-  return `| ${[symptom, sizes, error === undefined ? '' : `\`${error}\``, cure, lost].join(' | ')} |\n`;
+/** Symptoms with the same outcome in clusters of the same size share a row. */
+function section(heading: string, cases: readonly Case[]): string {
+  const rows = [...Map.groupBy(cases, ({ sizes, outcome }) => `${sizes} | ${outcome}`)].map(
+    ([cells, same]) => `| ${same.map(({ symptom }) => symptom).join(' <br> ')} | ${cells} |\n`,
+  );
+  return `## ${heading}\n| symptom | members | what happens |\n|---|---|---|\n${rows.join('')}`;
+}
+
+function caseOf({ symptom, error, cure, lostByHand, lost = lostByHand }: Described, sizes: string): Case {
+  return {
+    symptom: error === undefined ? symptom : `${symptom}: \`${error}\``,
+    sizes,
+    outcome: lost === undefined ? cure : `${cure} **Lost:** ${lost}`,
+  };
 }
