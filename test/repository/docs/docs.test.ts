@@ -105,6 +105,19 @@ test('test/repository/docs/findings.ts explains every finding once, and no other
   expect(explained.toSorted()).toEqual([...new Set(declared)].toSorted());
 });
 
+test('every alert links to a page and a heading that exist', () => {
+  const rules = readFileSync(join(root, 'manifests/monitoring/prometheusrule.yaml'), 'utf8')
+    .split('- alert: ')
+    .slice(1);
+  expect(rules).not.toEqual([]);
+  const broken = rules.filter((rule) => {
+    const [, path, anchor] = /runbook_url: https:\S+\/blob\/main\/([^#\s]+)(?:#(\S+))?/.exec(rule) ?? [];
+    const target = pages.find(({ page }) => page === path);
+    return target === undefined || (anchor !== undefined && !anchorsOf(target.text).includes(anchor));
+  });
+  expect(broken).toEqual([]);
+});
+
 test('the index links to every page', () => {
   const index = readFileSync(join(root, 'docs/README.md'), 'utf8');
   const names = globSync('**/*.md', { cwd: join(root, 'docs') }).filter((name) => name !== 'README.md');
