@@ -183,8 +183,11 @@ class ResumableUpload implements ObjectUpload {
   async send({ body }: UploadPart, signal: AbortSignal): Promise<void> {
     const { stream, done } = (this.#upload ??= this.#begin({ chunkSize: chunkBytes }));
     this.#md5?.update(body);
-    // Copy the part, because its buffer is reused while the library collects a chunk. A failure is reported by `done`.
-    const written = new Promise<void>((resolve) => stream.write(Buffer.from(body), (error) => error ?? resolve()));
+    // Copy the part, because its buffer is reused while the library collects a chunk. The library keeps a chunk's last
+    // write until the upload ends, so make that write tiny. A failure is reported by `done`.
+    stream.write(Buffer.from(body.subarray(0, -1)));
+    const lastByte = Buffer.from(body.subarray(-1));
+    const written = new Promise<void>((resolve) => stream.write(lastByte, (error) => error ?? resolve()));
     await raceAbort(Promise.race([written, done]), signal);
   }
 

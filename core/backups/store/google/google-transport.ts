@@ -49,7 +49,11 @@ export class GoogleTransport extends PassThroughClient {
   override async request<Data>(options: gaxios.GaxiosOptions): gaxios.GaxiosPromise<Data> {
     const chunk = options.body instanceof Readable ? await options.body.toArray() : undefined;
     const send = () => this.requestOnce<Data>({ ...options, ...(chunk && { body: Readable.from(chunk) }) });
-    return await this.#retryPolicy.run(send, isTransient, this.#signal);
+    const response = await this.#retryPolicy.run(send, isTransient, this.#signal);
+    // The library keeps every response until the upload ends, and a response refers to its request. Without this, the
+    // whole backup would pile up in memory.
+    chunk?.splice(0);
+    return response;
   }
 
   async requestOnce<Data>(options: gaxios.GaxiosOptions): gaxios.GaxiosPromise<Data> {

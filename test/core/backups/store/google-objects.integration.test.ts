@@ -10,6 +10,8 @@ import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
 import { inspect } from 'node:util';
+import { setFlagsFromString } from 'node:v8';
+import { runInNewContext } from 'node:vm';
 import type { StoreConnectionConfig } from '../../../../core/backups/store/definition.ts';
 import { openStore } from '../../../../core/backups/store/open-store.ts';
 import { freePort } from '../../../support/local/free-ports.ts';
@@ -155,6 +157,41 @@ test('reads only a little more than one chunk ahead while Google accepts nothing
   expect(readMiB).toBeLessThanOrEqual(40);
   await store.close();
   await proxy.stop();
+});
+
+test("doesn't keep the chunks that it has sent in memory", async () => {
+  setFlagsFromString('--expose-gc');
+  const collect = runInNewContext('gc') as () => void;
+  // This server discards the data, because it shares our memory.
+  await using server = createServer((request, answer) => {
+    const [, last = '', total] = /-(\d+)\/(\d+)?/.exec(String(request.headers['content-range'])) ?? [];
+    request.resume().on('end', () => {
+      answer.setHeader('connection', 'close').setHeader('content-type', 'application/json');
+      if (request.method === 'GET') answer.writeHead(404).end('{}');
+      else if (request.method === 'POST') answer.writeHead(200, { location: `${endpoint}/upload` }).end();
+      else if (total === undefined) answer.writeHead(308, { range: `bytes=0-${last}` }).end();
+      else answer.end(JSON.stringify({ size: total }));
+    });
+  });
+  const endpoint = `http://127.0.0.1:${await listenLocally(server)}`;
+  const store = await open('memory', { options: { endpoint } });
+  const piece = Buffer.alloc(1024 ** 2);
+  const heldMiB: number[] = [];
+  async function* source() {
+    for (let readMiB = 0; readMiB <= 240; readMiB += 1) {
+      if (readMiB === 48 || readMiB === 240) {
+        collect();
+        // The second collection waits until the first has freed its buffers.
+        collect();
+        heldMiB.push(process.memoryUsage().arrayBuffers / 1024 ** 2);
+      }
+      yield await Promise.resolve(piece);
+    }
+  }
+  await store.write('large', source(), {}, never);
+  const [early = 0, late = Infinity] = heldMiB;
+  expect(late - early).toBeLessThan(24);
+  await store.close();
 });
 
 test('deleting reports a missing bucket and a refusal, but not a missing file', async () => {
