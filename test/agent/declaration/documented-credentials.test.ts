@@ -41,11 +41,45 @@ test.each(secretSamples)('a declared Secret may hold $title', async ({ url, cont
   expect(stores[0]?.credentials).toEqual(credentials);
 });
 
+const server = 'https://minio.example:9000';
+const azureKey = `${'a'.repeat(86)}==`;
+const ownPrefixes: Sample[] = [
+  ...[
+    `BACKUP_ACCESS_KEY_ID=a\nBACKUP_SECRET_ACCESS_KEY=b\nBACKUP_ENDPOINT=${server}\nDB_ENDPOINT=db`,
+    `BACKUP_S3_ACCESS_KEY=a\nBACKUP_S3_SECRET_KEY=b\nBACKUP_ENDPOINT=${server}`,
+    `BACKUP_ACCESS_KEY=a\nBACKUP_SECRET_KEY=b\nAWS_ENDPOINT_URL=${server}`,
+    `RCLONE_CONFIG_A_ACCESS_KEY_ID=a\nRCLONE_CONFIG_A_SECRET_ACCESS_KEY=b\nRCLONE_CONFIG_A_ENDPOINT=${server}`,
+    `backup:\n  accessKey: a\n  secretKey: b\n  endpoint: ${server}`,
+    `{"backupAccessKey": "a", "backupSecretKey": "b", "backupEndpoint": "${server}"}`,
+    `SES_ACCESS_KEY=x\nSES_SECRET_KEY=y\nS3_ACCESS_KEY=a\nS3_SECRET_KEY=b\nS3_ENDPOINT=${server}`,
+  ].map((content): Sample => ({
+    title: JSON.stringify(content),
+    url: 's3://bucket/prod',
+    content,
+    credentials: { kind: 's3', accessKeyId: 'a', secretAccessKey: 'b' },
+    endpoint: server,
+  })),
+  {
+    title: "an application with a prefix of the user's own",
+    url: 'azure://acct/etcd/prod',
+    content: 'BACKUP_TENANT_ID=t\nBACKUP_CLIENT_ID=c\nBACKUP_CLIENT_SECRET=s\nGITHUB_CLIENT_SECRET=x',
+    credentials: { kind: 'azure', application: { tenantId: 't', clientId: 'c', clientSecret: 's' } },
+  },
+  {
+    title: "an account key beside another service's tenant",
+    url: 'azure://acct/etcd/prod',
+    content: `MY_KEY=${azureKey}\nGRAPH_TENANT_ID=t\nGRAPH_ENDPOINT=https://graph.example`,
+    credentials: { kind: 'azure', accountKey: azureKey },
+  },
+];
+
 // Opening a session sends no request.
 describe("a node's file", () => {
   const filesFor = (kind: string) =>
-    documentedFormats.filter(({ content, credentials }) => typeof content === 'string' && credentials.kind === kind);
-  const storeWith = ({ url, content }: Sample) => {
+    [...documentedFormats, ...ownPrefixes].filter(
+      ({ content, credentials }) => typeof content === 'string' && credentials.kind === kind,
+    );
+  const storeWith = ({ url, content }: Pick<Sample, 'url' | 'content'>) => {
     writeFileSync(path, typeof content === 'string' ? content : '');
     return { url, credentials: { kind: 'node-file', path } } as const;
   };
@@ -56,6 +90,16 @@ describe("a node's file", () => {
     const { client, address } = await openS3Session(storeUrl, storeWith(sample), {});
     expect({ kind: 's3', ...(await client.config.credentials()) }).toMatchObject(sample.credentials);
     expect(address).toBe(endpointHostAndPort(sample.endpoint ?? 'https://s3.amazonaws.com'));
+  });
+
+  test('is refused if it has two sets of keys with prefixes of their own', async () => {
+    const url = 's3://bucket/prod';
+    const storeUrl = parseStoreUrl(url);
+    if (storeUrl.kind !== 's3') throw new Error('not an S3 URL');
+    const content = 'A_ACCESS_KEY=a\nA_SECRET_KEY=b\nB_ACCESS_KEY=c\nB_SECRET_KEY=d';
+    await expect(openS3Session(storeUrl, storeWith({ url, content }), {})).rejects.toMatchObject({
+      why: expect.stringContaining('A_ACCESS_KEY and B_ACCESS_KEY disagree'),
+    });
   });
 
   test.each(filesFor('azure'))('may hold $title', async (sample) => {

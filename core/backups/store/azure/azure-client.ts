@@ -9,6 +9,7 @@ import { credentialsMissingFailure } from '../store-failure.ts';
 import { endpointHostAndPort, createHttpAgent } from '../http-agent.ts';
 import type { AzureCredentials } from './azure-keys.ts';
 import { azureEndpoint } from './azure-endpoint.ts';
+import { azureNodeFileNames } from '../settings/names.ts';
 import { azureCredentialsFromEnv, azureCredentialsFromText } from './azure-settings.ts';
 
 export interface AzureSession extends StoreAddress {
@@ -64,7 +65,7 @@ export async function openAzureSession(
     const loadContainer = await createCredentialsFileLoader(path, { ...options, url }, (text) =>
       withCredentialsFileErrors(
         { path, url },
-        async () => await createClient(azureCredentialsFromText(text).credentials),
+        async () => await createClient(azureCredentialsFromText(text, azureNodeFileNames).credentials),
       ),
     );
     return { ...session, container: loadContainer };
@@ -79,7 +80,9 @@ async function readEndpointFromFile(
   options: { readonly hostRoot?: string | undefined },
 ): Promise<string | undefined> {
   const text = await readCredentialsFile(path, { ...options, url });
-  return await withCredentialsFileErrors({ path, url }, () => azureEndpoint(azureCredentialsFromText(text), account));
+  return await withCredentialsFileErrors({ path, url }, () =>
+    azureEndpoint(azureCredentialsFromText(text, azureNodeFileNames), account),
+  );
 }
 
 /**

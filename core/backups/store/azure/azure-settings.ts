@@ -41,12 +41,12 @@ export function azureCredentialsFromEnv(environment: SettingValues): FoundAzureC
  * Parses a file that holds settings, or just a connection string, a SAS, a SAS URL or a key.
  * @throws {Failure} `bad-credentials`
  */
-export function azureCredentialsFromText(text: string): FoundAzureCredentials {
+export function azureCredentialsFromText(text: string, names = azureNames): FoundAzureCredentials {
   const lines = text.split('\n').filter((line) => !/^\s*(#|;|\/\/ |$)/.test(line));
   const value = unquote(lines.join('\n').trim());
   const name = nameOfBareValue(value);
   return chooseCredentials(
-    name === undefined ? parseSettings(text, azureNames) : [{ settings: azureNames.settingsOf({ [name]: value }) }],
+    name === undefined ? parseSettings(text, names) : [{ settings: names.settingsOf({ [name]: value }) }],
   );
 }
 

@@ -12,7 +12,7 @@ import type { StoreConnectionConfig, StoreOptions } from '../definition.ts';
 import type { StoreAddress } from '../connection-failure.ts';
 import type { StoreUrl } from '../parse-store-url.ts';
 import { resolveUnderHostRoot } from '../host-root.ts';
-import { s3Names, type S3Setting } from '../settings/names.ts';
+import { s3NodeFileNames, type S3Setting } from '../settings/names.ts';
 import { parseSettings } from '../settings/parse-settings.ts';
 import { findComment } from '../settings/setting.ts';
 import { credentialsMissingFailure } from '../store-failure.ts';
@@ -259,7 +259,8 @@ async function readS3Credentials(
     case 'node-file': {
       const { path } = credentials;
       const readSettings = async () =>
-        selectS3ProfileSection(parseSettings(await readCredentialsFile(path, { url, hostRoot }), s3Names)).settings;
+        selectS3ProfileSection(parseSettings(await readCredentialsFile(path, { url, hostRoot }), s3NodeFileNames))
+          .settings;
       return await withCredentialsFileErrors({ path, url }, async () => {
         const settings = await readSettings();
         const identityProvider = webIdentityProvider(settings, hostRoot);

@@ -4,7 +4,7 @@
  * a name includes its parents, as in `Credentials.AccessKeyId`.
  */
 import { parseGoogleKey } from '../google/google-key.ts';
-import { defineNames, type Setting } from './setting.ts';
+import { defineNames, withOwnPrefix, type Setting } from './setting.ts';
 
 export const s3Names = defineNames({
   prefixes: [
@@ -53,6 +53,8 @@ export const s3Names = defineNames({
 });
 export type S3Field = (typeof s3Names.fields)[number];
 export type S3Setting = Setting<S3Field>;
+/** A node's file is meant for one store, so its keys can't be another service's, whatever their prefix is. */
+export const s3NodeFileNames = withOwnPrefix(s3Names, 'keyId');
 
 export const azureNames = defineNames({
   prefixes: [
@@ -99,6 +101,13 @@ export const azureNames = defineNames({
 });
 export type AzureField = (typeof azureNames.fields)[number];
 export type AzureSetting = Setting<AzureField>;
+export const azureNodeFileNames = withOwnPrefix(azureNames, 'tenant', [
+  'connectionString',
+  'accountKey',
+  'likelyAccountKey',
+  'sas',
+  'likelySas',
+]);
 
 /**
  * Allows a line break after a semicolon, as in Microsoft's documentation. Rejects the connection strings of Cosmos DB and

@@ -61,6 +61,42 @@ export function defineNames<Field extends string>(table: {
   };
 }
 
+/**
+ * Lets the names begin with a prefix of the user's own, as in BACKUP_ACCESS_KEY_ID, if the table finds no login without it.
+ * @param idField the field whose name reveals the prefix.
+ * @param otherLogins fields that are a login by themselves.
+ */
+export function withOwnPrefix<Field>(
+  names: NameTable<Field>,
+  idField: NoInfer<Field>,
+  otherLogins: readonly NoInfer<Field>[] = [],
+): NameTable<Field> {
+  const withoutPrefix = (setting: Setting<Field>, prefix: string): Setting<Field> => {
+    const [rest] = names.settingsOf({ [setting.name.slice(prefix.length)]: setting.value });
+    return rest?.field === undefined ? setting : { ...rest, name: setting.name };
+  };
+  const ownPrefixOf = (setting: Setting<Field>) =>
+    Array.from(setting.name.slice(0, maxPrefixLength).matchAll(wordStartPattern), ({ index }) => index)
+      .map((length) => setting.name.slice(0, length))
+      .find((prefix) => withoutPrefix(setting, prefix).field === idField);
+  return {
+    fields: names.fields,
+    settingsOf: (values) => {
+      const settings = names.settingsOf(values);
+      const filled = settings.filter(({ value }) => value !== '');
+      if (filled.some(({ field }) => field !== undefined && [idField, ...otherLogins].includes(field))) return settings;
+      const prefixes = filled.flatMap((setting) => (setting.field === undefined ? (ownPrefixOf(setting) ?? []) : []));
+      return settings.map((setting) => {
+        const prefix = prefixes.find((candidate) => setting.name.startsWith(candidate));
+        return prefix === undefined ? setting : withoutPrefix(setting, prefix);
+      });
+    },
+  };
+}
+
+const maxPrefixLength = 100;
+const wordStartPattern = /(?<=[_.-])|(?<=[a-z0-9])(?=[A-Z])/g;
+
 /** The setting that has a value for this field. @throws {Failure} `bad-credentials` if several disagree. */
 export function findSetting<Field>(
   settings: readonly Setting<Field>[],
