@@ -1,6 +1,6 @@
 import { catchFailure, Failure } from '../../../core/base/errors/failure.ts';
 import type { Prompts } from '../../report/terminal.ts';
-import { BuiltInClient } from './built-in/client.ts';
+import type { BuiltInClient } from './built-in/client.ts';
 import type { SshConnection } from './connection.ts';
 import { isDistrusted } from './failures.ts';
 import { rememberWorkingLogin } from './guess-destinations.ts';
@@ -137,8 +137,9 @@ export class SshDialer implements Disposable {
         return await logInUnshared(settings, signal);
       }
     }
+    const builtIn = await import('./built-in/client.ts');
     signal.throwIfAborted();
-    const client = this.#builtInClients.get(prompter) ?? new BuiltInClient(prompter, signal);
+    const client = this.#builtInClients.get(prompter) ?? new builtIn.BuiltInClient(prompter, signal);
     this.#builtInClients.set(prompter, client);
     return await client.connect(settings);
   }

@@ -7,7 +7,6 @@ import { text } from 'node:stream/consumers';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { Failure, refusalFailure } from '../../../core/base/errors/failure.ts';
 import { quotedCommand } from '../../../core/base/text/shell.ts';
-import { findPrivateKeyProblem } from '../../../core/backups/store/sftp/private-key.ts';
 import { raceAbort } from '../../../core/base/async/abort.ts';
 import { connectTimeoutMs, type SshConnection, keepaliveMs, type CommandResult } from './connection.ts';
 import { loginFailure, unreachableFailure, commandFailure, loginRefusedFailure } from './failures.ts';
@@ -271,6 +270,7 @@ function commonFlags({ options, isProxied }: SshSettings): string[] {
  */
 async function withPassphraseHint(failure: Failure, { identityFiles }: SshSettings): Promise<Failure> {
   if (failure.reason !== 'ssh-refused') return failure;
+  const { findPrivateKeyProblem } = await import('../../../core/backups/store/sftp/private-key.ts');
   for (const file of identityFiles) {
     const text = await readFile(file, 'utf8').catch(() => '');
     if (!text.includes('BEGIN ENCRYPTED') && findPrivateKeyProblem(text)?.isLocked !== true) continue;

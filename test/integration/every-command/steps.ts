@@ -233,6 +233,7 @@ export const onlyLoaded: Readonly<Record<string, string>> = {
   'plugin/repairs/in-place/in-place.ts': 'is imported lazily only by doctor; test/e2e/last-resort.test.ts covers it',
   'agent/in-place/scratch-control-plane.ts': 'needs a kubeadm node; test/e2e/last-resort.test.ts covers it',
   'agent/backup/open/relay.ts': 'needs a kube-apiserver; test/integration/snapshot-open.conda.test.ts covers it',
+  'plugin/connect/ssh/built-in/client.ts': 'needs a machine without ssh; test/integration/ssh-logins.test.ts covers it',
   'plugin/connect/agent/exec-stream.ts': 'needs agents in pods; test/e2e/restore.test.ts covers it',
   'core/cluster/access/certificates.ts':
     'is imported lazily only on a node; test/integration/from-node.slow.test.ts covers it',

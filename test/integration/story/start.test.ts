@@ -21,6 +21,8 @@ test.each([
   'plugin/commands/doctor/run-doctor.ts',
   'plugin/connect/from-kubeconfig.ts',
   'plugin/connect/agent/direct.ts',
+  'plugin/deliver/machines/without-agents.ts',
+  'plugin/deliver/machines/connect.ts',
   'plugin/backups/save/run-save.ts',
   'plugin/commands/snapshot/run-verify.ts',
   'plugin/commands/restore/run-restore.ts',
