@@ -67,7 +67,7 @@ export async function runScheduleSet(
   const usesPkiDefault = existingSchedule === undefined && flags.withPki === undefined;
   const needsStates = usesPkiDefault || specWithKey.incrementMinutes !== undefined;
   const connection = await open();
-  const states = needsStates ? await fetchNodeStates(connection, signal) : [];
+  const states = needsStates ? await fetchNodeStates(connection, { isRequired: usesPkiDefault, signal }) : [];
   const hasPki = usesPkiDefault && states.some(hasPkiToSave);
   const withPki = hasPki && usesEncryption;
   const schedule = withPki ? { ...specWithKey, withPki } : specWithKey;
@@ -143,10 +143,19 @@ export async function withKey(
   return encryptTo.length === 0 && store.encryptTo !== undefined ? spec : { ...spec, encryptTo: [...encryptTo] };
 }
 
-/** Asks every agent, because with an external etcd, some have only a member and others only an API server. */
-async function fetchNodeStates(connection: ClusterConnection, signal: AbortSignal): Promise<NodeState[]> {
+/**
+ * Asks every agent, because with an external etcd, some have only a member and others only an API server.
+ * @throws {Failure} if a state is required and no agent reports one. A new schedule would otherwise leave out the PKI without a word.
+ */
+async function fetchNodeStates(
+  connection: ClusterConnection,
+  { isRequired, signal }: { readonly isRequired: boolean; readonly signal: AbortSignal },
+): Promise<NodeState[]> {
   const replies = await askEachAgent(connection, nodeStateApi.current.request(), signal);
-  return [...replies.values()].flatMap((reply) => (reply instanceof Failure ? [] : reply));
+  const states = [...replies.values()].flatMap((reply) => (reply instanceof Failure ? [] : reply));
+  const [firstReply] = replies.values();
+  if (isRequired && states.length === 0 && firstReply instanceof Failure) throw firstReply;
+  return states;
 }
 
 /**
