@@ -377,8 +377,9 @@ async function findDuplicateManifests(
     .map(({ file }) => ({ kind: 'second-manifest', file }));
 }
 
-async function findIgnoredManifestFolder(
-  { role, source, flags }: ConfiguredComponent,
+/** Reports a kubelet whose `staticPodPath` is unset, or doesn't lead to the control plane's manifests. */
+export async function findIgnoredManifestFolder(
+  { role, source, flags }: Pick<ConfiguredComponent, 'role' | 'source' | 'flags'>,
   root: HostFilesystem,
 ): Promise<ComponentFault[]> {
   const isEmpty = async (folder: string) => ((await root.namesIn(folder)) ?? []).length === 0;
