@@ -31,7 +31,7 @@ export interface MemberNetwork extends OwnMember {
   readonly node: string;
   /** The nodes whose agents may relay. */
   readonly nodes: readonly string[];
-  /** Asks another node's agent. @throws if it is unreachable or too old. */
+  /** Asks another node's agent. @throws if it is unreachable. */
   readonly askAgent: (node: string, request: RelayRequest, signal: AbortSignal) => Promise<RelayReply>;
 }
 
@@ -201,10 +201,10 @@ function toFindings(
       reason: 'result-not-checkable',
       what: `this node cannot query ${subject}, so the operation could not check its result`,
       node,
-      why: faultyNode === undefined ? `${text}; that member's agent is unreachable from here, or too old to ask` : text,
+      why: faultyNode === undefined ? `${text}; that member's agent is unreachable from here` : text,
       next:
         faultyNode === undefined
-          ? advise`make that URL work from ${node}; or let the agents reach each other, and upgrade them: $ kubectl etcd install`
+          ? advise`make that URL work from ${node}; or let the agents reach each other`
           : advise`find the certificate that etcd or the agent rejects: $ kubectl etcd certs check; if you have replaced etcd's CA on ${faultyNode}, restart etcd there`,
     }),
   ];

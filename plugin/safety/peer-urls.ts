@@ -31,7 +31,7 @@ export function unverifiedPeerUrlRefusals(nodes: readonly string[], view: Cluste
         reason: 'peer-url-dead',
         node,
         what: `cannot confirm that etcd listens at ${findNodeObservation(node, view)?.peerUrls?.join(', ') ?? ''}`,
-        next: advise`compare --listen-peer-urls with --initial-advertise-peer-urls\nif they agree, the agent may be too old to check this, so upgrade the agents: $ kubectl etcd install`,
+        next: advise`compare --listen-peer-urls with --initial-advertise-peer-urls\nif they agree, see why the URL does not answer: $ kubectl etcd doctor`,
       }),
     );
 }

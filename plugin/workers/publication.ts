@@ -5,7 +5,7 @@ import type { ClusterConnection } from '../connect/agent/connection.ts';
 import { guessSshDestination, loginOf } from '../connect/ssh/guess-destinations.ts';
 import { askFirstCapableNode } from './issue-client.ts';
 
-/** @throws {Failure} if no API server answers, or the agents are too old. */
+/** @throws {Failure} if no API server answers. */
 export function fetchPublicationReport(connection: ClusterConnection, signal: AbortSignal): Promise<PublicationReport> {
   const request = { ...certificateApi.publication.request(), timeoutMs: 20_000 };
   return askFirstCapableNode(connection, request, signal);

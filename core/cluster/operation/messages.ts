@@ -222,10 +222,7 @@ export const nodeStateReply = v.object({
   isDeclared: v.optional(v.boolean()),
   /** The version in the image tag of the API server's manifest, such as `1.34.3`. */
   kubernetesVersion: v.optional(v.string()),
-  /**
-   * The node's Kubernetes CAs, identified by `caIdentityOf`. Agents that omit this field don't support the
-   * `publish-control-plane` step.
-   */
+  /** The node's Kubernetes CAs, identified by `caIdentityOf`. */
   kubernetesCas: v.optional(v.array(v.string())),
   /** Whether this node's API server needs `kubeletClientGrant` in order to call the kubelets. */
   needsKubeletClientGrant: v.optional(v.boolean()),

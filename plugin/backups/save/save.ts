@@ -197,7 +197,7 @@ async function receiveSnapshot(
   }
 }
 
-/** Checks the pages locally if the agent is too old to have done so. */
+/** Checks the pages locally if the node couldn't. */
 async function pageCheckResultOf(
   partPath: string,
   { pages }: BlockStreamTrailer,

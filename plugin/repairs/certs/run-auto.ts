@@ -41,7 +41,7 @@ export async function runCertsAuto(
       return [{ node, why: `${reply.what}; the node gets the setting once its agent answers again` }];
     }
     const hasSetting = (reply.register.autoRenewal?.enabled ?? false) === enabled;
-    return hasSetting ? [] : [{ node, why: 'its agent is too old, or cut off from the others: kubectl etcd doctor' }];
+    return hasSetting ? [] : [{ node, why: 'its agent is cut off from the others: kubectl etcd doctor' }];
   });
   const headline = enabled
     ? `Automatic renewal is on: each node renews its certificates ${renewalDueDays} days before they expire`

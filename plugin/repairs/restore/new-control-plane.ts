@@ -48,7 +48,7 @@ export function publishPhase({ node, step }: Omit<Publication, 'hasNewCa'>): Pha
 
 /**
  * Plans the step that updates the restored objects for the new control plane. Undefined if no node runs an API server
- * as a static pod, or the agents are too old for the step.
+ * as a static pod, or a node's Kubernetes CAs are unknown.
  * @param extraNodesToKeep further Nodes that must not be removed.
  */
 export function planPublication(
