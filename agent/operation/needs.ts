@@ -41,7 +41,10 @@ export async function assertStepRequirements(
   }
 }
 
-/** Rechecks the steps' requirements just before they run, because conditions may have changed since planning. */
+/**
+ * Rechecks the requirements of a step that writes a whole database while etcd is running, because etcd exits if its
+ * disk fills up.
+ */
 export async function checkDatabaseCopyRequirements(
   operations: NodeOperationContext,
   { plan, journal }: StoredOperation,
