@@ -138,6 +138,8 @@ async function untilServing(
   const stop = async () => {
     // Kill the whole group, because each connection has its own process.
     await endGroup(child);
+    // A session leaves that group. If its client has lost power, it would keep the pipe, and thus this process, alive.
+    child.stderr?.destroy();
     await rm(directory, { recursive: true, force: true });
   };
   try {
