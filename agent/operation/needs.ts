@@ -12,7 +12,7 @@ import type { NodeOperationContext } from './node-operations.ts';
 const peerTimeoutMs = 10_000;
 
 /**
- * Checks what these steps need on these nodes. Agents that are unreachable or too old are skipped.
+ * Checks what these steps need on these nodes. Agents that don't answer are skipped.
  * @throws {Failure} the first unmet need.
  */
 export async function assertStepRequirements(

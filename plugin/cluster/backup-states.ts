@@ -31,8 +31,8 @@ export async function fetchBackupStates(connection: ClusterConnection, signal: A
 
 /**
  * Merges the agents' records of which backups belong to the cluster, and sends the result to each agent, in case a
- * closed port keeps them from syncing with each other. Skips agents that don't answer. Does nothing if the agents are
- * too old, or the user's role forbids it.
+ * closed port keeps them from syncing with each other. Skips agents that don't answer. Does nothing if the user's role
+ * forbids it.
  */
 export async function shareBackupHistory(connection: ClusterConnection, signal: AbortSignal): Promise<void> {
   if (connection.nodes.length < 2) return;

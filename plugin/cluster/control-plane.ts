@@ -17,7 +17,7 @@ import { getNodeByName, type ClusterConnection } from '../connect/agent/connecti
 import type { InspectedNode } from './cluster.ts';
 import { busyAgentTimeoutMs } from './inspect.ts';
 
-/** @throws {Failure} if the request fails, the agent is too old, or the caller isn't an administrator. */
+/** @throws {Failure} if the request fails, or the caller isn't an administrator. */
 export function fetchControlPlaneReport(
   connection: ClusterConnection,
   node: string,

@@ -50,7 +50,7 @@ export interface Problem {
 }
 
 export interface AccessInspection {
-  /** State of the agent that answered. Absent if none answered, or the agent is too old to report it. */
+  /** State of the agent that answered. Absent if none answered. */
   readonly state: AccessState | undefined;
   /** States of the other nodes, as fetched by that agent. */
   readonly peers?: ReadonlyMap<string, AccessState | Failure> | undefined;

@@ -74,7 +74,7 @@ function kubernetesCheck(
 
 function nodeCheck(name: NodeCheckName, subject: string): CheckDefinition {
   return kubernetesCheck(name, subject, undefined, ({ checks, unchecked }) => {
-    if (checks === undefined) return unchecked ?? 'the agent is too old';
+    if (checks === undefined) return unchecked ?? 'the agent did not run this check';
     const check = checks.find((candidate) => candidate.name === name);
     if (check === undefined) return "this check does not apply to the cluster's installer";
     return check.problems.length > 0 ? 'a component has just started, or has another problem' : check.unchecked;

@@ -138,18 +138,9 @@ export function namedLines(
   return [...namedIn(removed, added), ...namedIn(added, removed)];
 }
 
-/**
- * The component's earlier files, if the edit since then is to blame. Older agents don't say so, and their edits are
- * judged by the redacted lines.
- */
-export function blamedEdit(component: Component): LastWorkingConfig | undefined {
-  const { earlier } = component;
-  const complaint = complaintOf(component);
-  const isNamed = earlier?.changes.some(({ path, lines }) => {
-    const side = (sign: string) => lines.flatMap((line) => (line.startsWith(sign) ? line.slice(2) : []));
-    return namesFile(complaint, path) || namedLines(complaint, { removed: side('-'), added: side('+') }).length > 0;
-  });
-  return earlier?.isBlamed === true || isNamed === true ? earlier : undefined;
+/** The component's earlier files, if the edit since then is to blame. */
+export function blamedEdit({ earlier }: Component): LastWorkingConfig | undefined {
+  return earlier?.isBlamed === true ? earlier : undefined;
 }
 
 /**

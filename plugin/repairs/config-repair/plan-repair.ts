@@ -112,7 +112,7 @@ export function planRepair(input: RepairPlanInput): Plan {
     podsToStop.length === 0 && etcdToStart(input) === undefined ? [] : sameMemberAssumptions(targetState);
   return {
     ...planHeader('config-repair', `repair ${componentDisplayName(component)} on ${node}`, input),
-    // Leave out nodes whose agent didn't report its data, because that agent may be too old to accept this plan. If an
+    // Leave out nodes whose agent didn't report its data, so that their trouble doesn't block this repair. If an
     // operation is stalled, include only the target, because that operation already locks the other nodes.
     nodes: (report.stalledOperation === undefined ? nodeStates : [targetState])
       .flatMap((state) =>

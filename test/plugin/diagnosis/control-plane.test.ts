@@ -97,7 +97,7 @@ test('an unfinished operation is critical once it has stopped every API server',
 
 test('a mistyped API server flag comes before the operation that it has stopped', () => {
   const openOperation = { id: 'r-1', title: 't', by: 'b', undoing: false, hasStoppedApiServer: true };
-  const apiServer = { ...exiting, error: 'unknown flag: --mistake', earlier: edited };
+  const apiServer = { ...exiting, error: 'unknown flag: --mistake', earlier: { ...edited, isBlamed: true } };
   const controlPlane = controlPlaneOf({ 'kube-apiserver': apiServer }, { stalledOperation: 'r-1' });
   const { findings } = diagnose(onAll(controlPlane, { ...apiDown, openOperation })).diagnosis;
   expect(findings[0]?.rule).toBe('api-server-not-ready');
@@ -196,7 +196,7 @@ test.each([
 test('names a flag that the API server rejects even while etcd is down', () => {
   const controlPlane = controlPlaneOf({
     etcd: exiting,
-    'kube-apiserver': { ...exiting, error: 'unknown flag: --mistake', earlier: edited },
+    'kube-apiserver': { ...exiting, error: 'unknown flag: --mistake', earlier: { ...edited, isBlamed: true } },
   });
   expect(found(onFirst(controlPlane, exits('killed')), 'api-server-not-ready').remedies).toMatchObject([
     { kind: 'config-repair' },

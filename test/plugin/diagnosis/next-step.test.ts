@@ -37,7 +37,7 @@ const rejecting = (sha256: string) => {
     ...change,
     before: change.before && { ...change.before, sha256 },
   }));
-  const etcd = { error: 'unknown flag: --mistake', earlier: { ...edited, changes } };
+  const etcd = { error: 'unknown flag: --mistake', earlier: { ...edited, changes, isBlamed: true } };
   return inspected([], { ofNodes: [{ controlPlane: controlPlaneOf({ etcd }) }] });
 };
 const withEarlierFiles = rejecting('first');

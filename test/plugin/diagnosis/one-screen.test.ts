@@ -197,7 +197,7 @@ test('keeps the diff and its warning when the steps are long', () => {
       faults: [
         { kind: 'data-not-mounted', folder: '/var/lib/etcd-restored', mountedData: '/var/lib/etcd', hasNoData: true },
       ],
-      earlier: { changes, barriers: ['data-directory'], workedAt: inDays(-1) },
+      earlier: { changes, isBlamed: true, barriers: ['data-directory'], workedAt: inDays(-1) },
     },
   });
   const cluster = inspected([exits('x')], { ofNodes: [{ controlPlane }] });
@@ -247,6 +247,7 @@ test.each([false, true])('names twelve moved manifests on one screen (data moved
     state: 'stopped' as const,
     faults: [{ kind: 'manifest-missing' as const, file: `${folder}/${name}.yaml` }],
     earlier: {
+      isBlamed: true,
       barriers: [],
       movedTo: `/root/held/${name}.yaml`,
       changes: [{ path: `${folder}/${name}.yaml`, lines: [] }],

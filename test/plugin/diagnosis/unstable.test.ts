@@ -59,6 +59,7 @@ test('offers to undo the edit that makes a probe fail', () => {
   const failingProbes = [{ ...probe, why: 'HTTP 401', status: 401 }];
   const earlier = {
     ...edited,
+    isBlamed: true,
     changes: edited.changes.map((change) => ({ ...change, lines: ['+ --anonymous-auth=false'] })),
   };
   expect(found(onFirst({ 'kube-apiserver': { failingProbes, earlier } }), 'component-unstable')).toMatchObject({

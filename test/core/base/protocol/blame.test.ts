@@ -1,5 +1,5 @@
 import { expect, test } from '@jest/globals';
-import { blamedEdit } from '../../../../core/base/protocol/blame.ts';
+import { complaintOf, namedLines, namesFile } from '../../../../core/base/protocol/blame.ts';
 import type { Component } from '../../../../core/base/protocol/control-plane.ts';
 import { componentOf, edited } from '../../../plugin/repairs/config-repair/control-planes.ts';
 
@@ -9,8 +9,12 @@ const refused = { error: 'Get "https://10.0.0.1:6443/version": dial tcp 10.0.0.1
 const outOfMemory = { restartLoop: { restarts: 3, endedBy: 'memory', memoryLimit: '8Mi' } } as const;
 
 function isBlamed(lines: string, trouble: Partial<Component>): boolean {
-  const changes = edited.changes.map((change) => ({ ...change, lines: lines.split('\n') }));
-  return blamedEdit(componentOf('kube-scheduler', { ...trouble, earlier: { ...edited, changes } })) !== undefined;
+  const complaint = complaintOf(componentOf('kube-scheduler', trouble));
+  const side = (sign: string) => lines.split('\n').flatMap((line) => (line.startsWith(sign) ? line.slice(2) : []));
+  return (
+    edited.changes.some(({ path }) => namesFile(complaint, path)) ||
+    namedLines(complaint, { removed: side('-'), added: side('+') }).length > 0
+  );
 }
 
 test.each<[string, Partial<Component>]>([
