@@ -39,7 +39,7 @@ export async function playLife(life: Life, { setup, onLine, signal }: LifeOption
     for (const round of life) {
       const possible = round.filter((event) => isPossible(event, setup));
       say(`=== ${formatLife([round])}${possible.length < round.length ? ', as far as it is possible here' : ''}`);
-      if (possible.length > 0) await player.play(possible);
+      if (possible.length > 0) await player.play(possible, setup);
     }
     say('=== all machines restart');
     await player.restartAll();
@@ -64,6 +64,7 @@ class Player {
   #backedUp: ReadonlySet<string> = new Set();
   #first = { backup: '', writes: this.#backedUp, keys: this.#backedUp };
   #schedule: unknown;
+  #backedUpSchedule: unknown;
   #stores: unknown;
 
   constructor(stage: Stage, store: string, say: Say, signal: AbortSignal) {
@@ -106,12 +107,14 @@ class Player {
     });
   }
 
-  async play(round: readonly LifeEvent[]): Promise<void> {
+  async play(round: readonly LifeEvent[], setup: Setup): Promise<void> {
     let [owed, before] = [this.#served, await this.#copies()];
     for (const [at, event] of round.entries()) {
       const next = round[at + 1];
       if (next?.kind === 'interrupt') this.#user.interruptsAt = Number(next.words[0]);
       await this.#strike(event);
+      // With every agent gone, only the backup has the schedule. The rebuild's plan gives its date.
+      if (event.kind === 'rebuild' && setup === 'kubeadm') this.#schedule = this.#backedUpSchedule;
       if (event.kind === 'restore') owed = event.words[0] === 'first' ? this.#first.writes : this.#backedUp;
       else if (event.kind !== 'interrupt') before = await this.#copies();
     }
@@ -194,6 +197,7 @@ class Player {
     await this.#write();
     await this.#user.wants('schedule', 'run', 'main');
     this.#backedUp = this.#served;
+    [this.#backedUpSchedule] = (await this.#read('schedule', 'list'))['schedules'] as unknown[];
     await afterBackup?.();
     await this.#write();
     const change = ['--increments', '30s', '--keep-last', `${100 + this.#written.size}`];
