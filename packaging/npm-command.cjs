@@ -4,16 +4,16 @@
 // since 18.
 const { spawn } = require('node:child_process');
 const { constants } = require('node:os');
-const { basename, join } = require('node:path');
+const path = require('node:path');
 const { pathToFileURL } = require('node:url');
 const { installedNodes, isThisPlatform } = require('./platforms.cjs');
 
 // Through a link with one of these names, the plugin stands in for that tool.
-const tool = /^(etcd[cu]tl)(?:\.exe)?$/.exec(basename(process.argv[1] ?? ''))?.[1];
+const tool = /^(etcd[cu]tl)(?:\.exe)?$/.exec(path.basename(process.argv[1] ?? ''))?.[1];
 if (tool !== undefined) process.argv.splice(2, 0, `__${tool}`);
 
 const script = process.argv[2] === '--run' ? process.argv[3] : undefined;
-const main = join(__dirname, '..', script ?? 'dist/program/kubectl-etcd.cjs');
+const main = path.join(__dirname, '..', script ?? 'dist/program/kubectl-etcd.cjs');
 const argv = process.argv.slice(script === undefined ? 2 : 4);
 
 if (Number(process.versions.node.split('.')[0]) >= 24) {

@@ -9,11 +9,11 @@
 const { execFileSync, execSync } = require('node:child_process');
 const { cpSync, existsSync, mkdtempSync, realpathSync, rmSync, unlinkSync } = require('node:fs');
 const { tmpdir } = require('node:os');
-const { basename, join, sep } = require('node:path');
+const path = require('node:path');
 const { bundleDependencies } = require('../package.json');
 const { installedNodes } = require('./platforms.cjs');
 
-const root = join(__dirname, '..');
+const root = path.join(__dirname, '..');
 const downloadSetting = /^npm_config_(cache|registry|(user|global)config|(https_|no)?proxy|ca(file)?|offline|\/\/.*)$/i;
 
 function build(folder) {
@@ -21,9 +21,12 @@ function build(folder) {
 }
 
 function buildElsewhere() {
-  const folder = mkdtempSync(join(tmpdir(), 'kubectl-etcd-build-'));
+  const folder = mkdtempSync(path.join(tmpdir(), 'kubectl-etcd-build-'));
   try {
-    cpSync(root, folder, { recursive: true, filter: (path) => !['node_modules', '.git'].includes(basename(path)) });
+    cpSync(root, folder, {
+      recursive: true,
+      filter: (file) => !['node_modules', '.git'].includes(path.basename(file)),
+    });
     // Of the running npm's settings, only those for downloads may apply here.
     const env = Object.fromEntries(
       Object.entries(process.env).filter(([name]) => !/^npm_/i.test(name) || downloadSetting.test(name)),
@@ -34,10 +37,10 @@ function buildElsewhere() {
       stdio: 'inherit',
     });
     build(folder);
-    cpSync(join(folder, 'dist'), join(root, 'dist'), { recursive: true });
-    const nodes = installedNodes(join(folder, 'node_modules')).map(({ node }) => node);
+    cpSync(path.join(folder, 'dist'), path.join(root, 'dist'), { recursive: true });
+    const nodes = installedNodes(path.join(folder, 'node_modules')).map(({ node }) => node);
     for (const name of new Set([...bundleDependencies, ...nodes])) {
-      cpSync(join(folder, 'node_modules', name), join(root, 'node_modules', name), { recursive: true });
+      cpSync(path.join(folder, 'node_modules', name), path.join(root, 'node_modules', name), { recursive: true });
     }
   } finally {
     rmSync(folder, { recursive: true, force: true });
@@ -54,14 +57,14 @@ function replaceLink() {
     npm_config_global_prefix: prefix = '',
     npm_config_cache: cache = '',
   } = process.env;
-  const link = join(prefix, process.platform === 'win32' ? '' : 'lib', 'node_modules', 'kubectl-etcd');
+  const link = path.join(prefix, process.platform === 'win32' ? '' : 'lib', 'node_modules', 'kubectl-etcd');
   if (isGlobal !== 'true' || !existsSync(link) || realpathSync(link) !== realpathSync(root)) return;
-  if (!realpathSync(root).startsWith(realpathSync(cache) + sep)) return;
+  if (!realpathSync(root).startsWith(realpathSync(cache) + path.sep)) return;
   unlinkSync(link);
-  cpSync(join(root, 'node_modules'), join(link, 'node_modules'), { recursive: true });
+  cpSync(path.join(root, 'node_modules'), path.join(link, 'node_modules'), { recursive: true });
 }
 
-if (existsSync(join(root, 'node_modules', 'esbuild'))) build(root);
+if (existsSync(path.join(root, 'node_modules', 'esbuild'))) build(root);
 // npm runs this script twice.
-else if (!existsSync(join(root, 'dist', 'program'))) buildElsewhere();
+else if (!existsSync(path.join(root, 'dist', 'program'))) buildElsewhere();
 else replaceLink();
