@@ -137,7 +137,7 @@ describeEach(['3.4', 'testing'], ['testing'])('etcd %s', (suite) => {
     }
   }, 120_000);
 
-  test('a cut keeps the leases that keys had then, with their TTLs, and no user that was added later', async () => {
+  test('an earlier moment has its own leases with their TTLs, but no users that were added later', async () => {
     const { folder, version } = await realEtcd(suite);
     const peerUrl = `http://127.0.0.1:${await freePort()}`;
     const start = (data: string) =>

@@ -48,7 +48,7 @@ test.each([
   expect(splitMoment(text)).toEqual(expected);
 });
 
-test('fixes an age at once, and leaves other snapshots as they are', () => {
+test('turns an age such as 2h into a time, and leaves other snapshot names unchanged', () => {
   const [name, time = ''] = withAgeAsTime('s3://bucket/prod/latest@2h').split('@');
   expect([name, Math.round((Date.now() - Date.parse(time)) / 60_000)]).toEqual(['s3://bucket/prod/latest', 120]);
   const others = ['latest', 'latest@r7', 'latest@18:52:10.250', 'sftp://latest@host/prod.db', 'old@2h'];
