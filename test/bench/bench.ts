@@ -1,12 +1,13 @@
 /** What every part of the benchmark is given, and how it runs its rounds. */
 import { delimiter, dirname, join } from 'node:path';
 import { formatCount } from '../../plugin/report/format-count.ts';
-import { pluginProgram } from '../support/local/local-cluster.ts';
 import { runTimed, type TimedRun } from './run-timed.ts';
 
 export interface Bench {
   /** An empty directory, which is deleted afterwards. */
   readonly directory: string;
+  /** The built `kubectl-etcd` that is measured. */
+  readonly program: string;
   readonly kubectl: string;
   readonly databaseBytes: number;
   /** Use small sizes and short waits, to try the benchmark itself. */
@@ -24,8 +25,8 @@ export const roundsText = ({ rounds }: Bench): string => formatCount(rounds, 'ro
 export type Plugin = (argv: readonly string[], exits?: readonly number[]) => Promise<TimedRun>;
 
 /** The built plugin behind kubectl, with the benchmark's directory as its home. */
-export function pluginOf({ kubectl, directory }: Bench, more: NodeJS.ProcessEnv): Plugin {
-  const PATH = [dirname(pluginProgram), more['PATH'] ?? process.env['PATH']].join(delimiter);
+export function pluginOf({ program, kubectl, directory }: Bench, more: NodeJS.ProcessEnv): Plugin {
+  const PATH = [dirname(program), more['PATH'] ?? process.env['PATH']].join(delimiter);
   const env = { ...process.env, ...more, HOME: directory, XDG_CACHE_HOME: join(directory, 'cache'), PATH };
   return (argv, exits = [0]) => runTimed([kubectl, 'etcd', ...argv], { env, cwd: directory, exits });
 }

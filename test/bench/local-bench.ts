@@ -1,7 +1,7 @@
 /** One etcd and its agent on loopback, without Kubernetes, for the parts that don't need the lab. */
 import { generateIdentity, identityToRecipient } from 'age-encryption';
 import { rm, writeFile } from 'node:fs/promises';
-import { join } from 'node:path';
+import { dirname, join } from 'node:path';
 import { fixtures } from '../core/data/snapshot/fixtures/fixtures.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { startLocalCluster, type LocalCluster } from '../support/local/local-cluster.ts';
@@ -26,6 +26,8 @@ export async function openLocalBench(bench: Bench) {
     tls: true,
     quotaBytes: 16 * 1024 ** 3,
   });
+  // Only this checkout's agent can be enrolled by this checkout's code.
+  await cluster.restartAgent('n1', {}, join(dirname(bench.program), 'program/kubectl-etcd-agent'));
   const plugin: Plugin = pluginOf(bench, cluster.environment);
   /** Runs a command, and also reports what the agent used meanwhile. */
   const measure = async (argv: readonly string[]) => {

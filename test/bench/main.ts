@@ -5,7 +5,9 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { parseArgs } from 'node:util';
 import { Failure, messageOf } from '../../core/base/errors/failure.ts';
+import { lastRelease } from '../lab/last-release.ts';
 import { checkout } from '../lab/where.ts';
+import { pluginProgram } from '../support/local/local-cluster.ts';
 import type { Bench } from './bench.ts';
 import { currentOrigin, hasSameCode } from './origin.ts';
 import { measureParts, parts } from './parts.ts';
@@ -17,6 +19,7 @@ const help = `hack/bench: builds dist/, measures it, and replaces those parts of
   hack/bench [PART...] [flags]     PARTs (default: all): ${parts.join(', ')}
 
   --rounds N         how often to repeat each comparison (default 3); idle, large and scale run once
+  --with-release     measure the last release right after each part, and print its results too
   --no-write         only print the results
   --small            small sizes and one round, to try the benchmark itself; implies --no-write
   --megabytes N      the size of the databases (default 1000, or 100 with --small)
@@ -36,6 +39,7 @@ const { values: flags, positionals } = parseArgs({
     help: { type: 'boolean', short: 'h' },
     small: { type: 'boolean', default: false },
     rounds: { type: 'string' },
+    'with-release': { type: 'boolean', default: false },
     'no-write': { type: 'boolean', default: false },
     megabytes: { type: 'string' },
     out: { type: 'string', default: join(checkout, 'docs/figures.md') },
@@ -83,19 +87,33 @@ async function run(wanted: readonly string[]): Promise<void> {
   await runTimed([process.execPath, 'build.ts'], { cwd: checkout });
   // Keep the name short: the directory holds Unix sockets, whose paths are limited in length.
   const parent = await mkdtemp(join(flags.directory, 'keb-'));
-  const open = async (): Promise<Bench & AsyncDisposable> => {
+  const open = async (program: string): Promise<Bench & AsyncDisposable> => {
     const directory = join(parent, 'b');
     await mkdir(directory);
     const sizes = { isSmall: flags.small, rounds, databaseBytes: megabytes * 1e6 };
     const remove = () => rm(directory, { recursive: true });
-    return { directory, kubectl: flags.kubectl, ...sizes, say, signal: stop.signal, [Symbol.asyncDispose]: remove };
+    return {
+      directory,
+      program,
+      kubectl: flags.kubectl,
+      ...sizes,
+      say,
+      signal: stop.signal,
+      [Symbol.asyncDispose]: remove,
+    };
   };
   try {
+    const programs = [
+      pluginProgram,
+      ...(flags['with-release'] ? [join(await lastRelease(), 'dist/kubectl-etcd')] : []),
+    ];
+    const builds = programs.map((program) => () => open(program));
     // Save each part as soon as it is measured, so that an interrupt doesn't lose an hour of results.
-    await measureParts(wanted, open, async (part, table) => {
-      const text = renderTable(table);
+    await measureParts(wanted, builds, async (part, table, { program }) => {
+      const isOurs = program === pluginProgram;
+      const text = renderTable(isOurs ? table : { ...table, title: `The last release: ${table.title}` });
       process.stdout.write(`${text}\n`);
-      await write?.(part, text);
+      if (isOurs) await write?.(part, text);
     });
   } finally {
     await rm(parent, { recursive: true, force: true });

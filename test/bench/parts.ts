@@ -18,23 +18,33 @@ import { measureSnapshotRead } from './snapshot-read.ts';
 /** In the order of the page. */
 export const parts: readonly string[] = 'restore rescue recover backup read everyday idle large scale'.split(' ');
 
-/** @param open creates an empty working directory, which is deleted on disposal. */
+/**
+ * @param builds each opens an empty working directory for one build of the product, and deletes it on disposal. A part
+ * is measured on all builds before the next cluster is set up, so that the machine's speed is about the same for them.
+ */
 export async function measureParts(
   wanted: readonly string[],
-  open: () => Promise<Bench & AsyncDisposable>,
-  keep: (part: string, table: Table) => Promise<void>,
+  builds: readonly (() => Promise<Bench & AsyncDisposable>)[],
+  keep: (part: string, table: Table, bench: Bench) => Promise<void>,
 ): Promise<void> {
   const wants = (...names: string[]) => names.some((name) => wanted.includes(name));
   const measure = async <Given extends Bench>(part: string, work: (bench: Given) => Promise<Table>, bench: Given) => {
     if (!wants(part)) return;
     bench.signal.throwIfAborted();
     bench.say(`measuring ${part}`);
-    await keep(part, await work(bench));
+    await keep(part, await work(bench), bench);
   };
+  const onEachBuild = async (names: readonly string[], work: (bench: Bench) => Promise<void>) => {
+    for (const open of wants(...names) ? builds : []) {
+      await using bench = await open();
+      await work(bench);
+    }
+  };
+  const alone = (part: string, work: (bench: Bench) => Promise<Table>) =>
+    onEachBuild([part], (bench) => measure(part, work, bench));
 
-  if (wants('idle', 'everyday', 'restore')) {
-    await using bench = await open();
-    await onFreshLab(bench, async (onLab) => {
+  await onEachBuild(['idle', 'everyday', 'restore'], (bench) =>
+    onFreshLab(bench, async (onLab) => {
       // The restore script renames the data folder. Unmount it now, so that all rounds of both ways find the same nodes.
       if (wants('restore')) await typed(onLab.lab, nodeWithDataMount, removeDataMount);
       await installAgents(onLab);
@@ -42,15 +52,13 @@ export async function measureParts(
       await measure('idle', measureIdle, onLab);
       await measure('everyday', measureEveryday, onLab);
       await measure('restore', measureRestore, onLab);
-    });
-  }
-  if (wants('rescue', 'recover')) {
-    await using bench = await open();
+    }),
+  );
+  await onEachBuild(['rescue', 'recover'], async (bench) => {
     await measure('rescue', measureRescue, bench);
     await measure('recover', measureRecover, bench);
-  }
-  if (wants('backup', 'read')) {
-    await using bench = await open();
+  });
+  await onEachBuild(['backup', 'read'], async (bench) => {
     await using local = await openLocalBench(bench);
     await fillEtcd({
       ...bench,
@@ -59,11 +67,7 @@ export async function measureParts(
     });
     await measure('backup', measureBackup, local);
     await measure('read', measureSnapshotRead, local);
-  }
-  if (wants('large')) {
-    await using bench = await open();
-    await measure('large', measureLargeCluster, bench);
-  }
-  await using bench = await open();
-  await measure('scale', measureScale, bench);
+  });
+  await alone('large', measureLargeCluster);
+  await alone('scale', measureScale);
 }
