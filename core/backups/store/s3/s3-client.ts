@@ -26,6 +26,7 @@ import {
 } from '../http-agent.ts';
 import { rejectNonS3Responses, NonS3ResponseError } from './non-s3-response.ts';
 import { findAwsCredentials, loadDefaultAwsEndpoint } from './aws-defaults.ts';
+import { createAmazonClient } from './bucket-region.ts';
 import {
   findAccessKeySettings,
   accessKeysFromSettings,
@@ -51,6 +52,8 @@ export interface S3Session extends StoreAddress {
   readonly serverSideEncryption: string | undefined;
   /** Amazon is known to honour If-None-Match. Other servers may silently ignore it. */
   readonly isAmazon: boolean;
+  /** Set if the server takes parts of only one size. */
+  readonly requiredPartBytes: number | undefined;
   /** What looks wrong with the secret key. It is reported only if the server rejects the key. */
   readonly secretKeyProblem: string | undefined;
 }
@@ -77,10 +80,9 @@ export async function openS3Session(
   const isAmazon = endpoint === undefined || /\.amazonaws\.com(\.cn)?(:\d+)?\/?$/i.test(endpoint);
   const checksumMode = checksums ?? (isAmazon ? 'supported' : 'required');
   const agentOptions = { keepAlive: true, maxSockets: 16, proxyEnv: process.env };
+  const region = settings.region ?? awsDefaults?.region ?? 'us-east-1';
   const baseConfig: S3ClientConfig = {
-    // Amazon redirects to the right region if this is wrong.
-    region: settings.region ?? awsDefaults?.region ?? 'us-east-1',
-    followRegionRedirects: isAmazon,
+    region,
     ...(endpoint === undefined ? {} : { endpoint }),
     forcePathStyle: pathStyle ?? !isAmazon,
     maxAttempts,
@@ -99,14 +101,22 @@ export async function openS3Session(
     logger: silentLogger,
   };
   const config = { ...baseConfig, credentials: credentials ?? defaultAwsCredentialsProvider(baseConfig) };
-  const client = new S3Client(config);
   const { url, bucket, prefix } = storeUrl;
+  const client = isAmazon ? createAmazonClient(config, { region, bucket, prefix }) : new S3Client(config);
   rejectNonS3Responses(client);
   retryDuringOutage(client);
   if (!isAmazon && pathStyle === undefined) detectAddressingStyle(client, config, { endpoint, bucket, prefix });
   const address = endpoint === undefined ? 's3.amazonaws.com:443' : endpointHostAndPort(endpoint);
   const hasTls = endpoint?.toLowerCase().startsWith('http:') !== true;
-  const writeSettings = { checksums: checksumMode, wantsMd5: false, storageClass, serverSideEncryption };
+  // UCloud's US3, according to its manual. It allows other sizes only on request.
+  const requiredPartBytes = /\.ufileos\.com:\d+$/.test(address) ? 8 * 1024 ** 2 : undefined;
+  const writeSettings = {
+    checksums: checksumMode,
+    wantsMd5: false,
+    storageClass,
+    serverSideEncryption,
+    requiredPartBytes,
+  };
   const secretKeyProblem = typeof credentials === 'object' ? findComment(credentials.secretAccessKey) : undefined;
   return { client, url, bucket, prefix, address, hasTls, isAmazon, secretKeyProblem, ...writeSettings };
 }

@@ -10,6 +10,7 @@ import {
   storeFullFailure,
   credentialsMissingFailure,
 } from '../store-failure.ts';
+import { bucketRegionOf } from './bucket-region.ts';
 import { NonS3ResponseError } from './non-s3-response.ts';
 import type { S3Session } from './s3-client.ts';
 
@@ -59,11 +60,8 @@ export function s3Failure(session: S3Session, action: string, error: unknown): F
       });
     case 'PermanentRedirect':
     case 'AuthorizationHeaderMalformed':
-      return makeFailure({
-        reason: 'store-wrong-region',
-        what: `${url} is in another region`,
-        next: "set the bucket's region with --region",
-      });
+    case 'IllegalLocationConstraintException':
+      return wrongRegionFailure(makeFailure, url, bucketRegionOf(error));
     case 'AccessDenied':
       return forbiddenFailure(makeFailure, action, url);
     default:
@@ -81,13 +79,7 @@ export function s3Failure(session: S3Session, action: string, error: unknown): F
     return storeFullFailure(url, why, error);
   }
   if (status === 403) return forbiddenFailure(makeFailure, action, url);
-  if (status === 301 || status === 307) {
-    return makeFailure({
-      reason: 'store-wrong-region',
-      what: `${url} is in another region`,
-      next: "set the bucket's region with --region",
-    });
-  }
+  if (status === 301 || status === 307) return wrongRegionFailure(makeFailure, url, bucketRegionOf(error));
   if (status >= 500 && status !== 501) return storeBusyFailure(session, action, why, error);
   return unclassifiedStoreFailure(url, action, error);
 }
@@ -113,13 +105,21 @@ const credentialsAdvice = advise`check AWS_ACCESS_KEY_ID, AWS_PROFILE and ~/.aws
 
 type FailureFactory = (failure: { readonly reason: Reason; readonly what: string; readonly next: Message }) => Failure;
 
+function wrongRegionFailure(makeFailure: FailureFactory, url: string, region: string | undefined): Failure {
+  return makeFailure({
+    reason: 'store-wrong-region',
+    what: `${url} is in ${region === undefined ? 'another region' : `the region ${region}`}`,
+    next: `set the bucket's region with --region ${region ?? 'REGION'}, and make sure that any --endpoint belongs to that region`,
+  });
+}
+
 function forbiddenFailure(makeFailure: FailureFactory, action: string, url: string): Failure {
   const permissions =
     's3:ListBucket, GetObject, PutObject, DeleteObject, AbortMultipartUpload, ListBucketMultipartUploads';
   return makeFailure({
     reason: 'store-forbidden',
     what: `no permission to ${action} ${url}`,
-    next: `the credentials need ${permissions}`,
+    next: `the credentials need ${permissions}, and with SSE-KMS also kms:GenerateDataKey and kms:Decrypt`,
   });
 }
 

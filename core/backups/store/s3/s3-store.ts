@@ -112,7 +112,7 @@ export class S3Store implements Store {
     const source = new ErrorTrackingSource(bytes);
     let pendingUpload: PendingUpload | undefined;
     try {
-      const partBytes = choosePartSizeBytes(options);
+      const partBytes = this.#session.requiredPartBytes ?? choosePartSizeBytes(options);
       pendingUpload = await uploadWithoutCompleting(
         { session: this.#session, key, writeId, partBytes, signal },
         source.bytes(),

@@ -135,7 +135,7 @@ test('detects a provider that requires virtual-hosted buckets, and still refuses
   const held = new Map<string, { readonly bytes: Buffer; readonly headers: Record<string, string> }>();
   const refusal = '<Error><Code>SecondLevelDomainForbidden</Code><Message>Not in the path.</Message></Error>';
   // A proxy routes the made-up host names here.
-  const proxy = await listening(
+  await routeThrough(
     createServer((request, answer) => {
       const { hostname, pathname } = new URL(request.url ?? '', `http://${request.headers.host ?? ''}`);
       if (hostname !== 'etcd-backups.s3.invalid') {
@@ -157,8 +157,6 @@ test('detects a provider that requires virtual-hosted buckets, and still refuses
       });
     }),
   );
-  process.env['HTTP_PROXY'] = process.env['http_proxy'] = `http://${proxy}`;
-  process.env['NO_PROXY'] = process.env['no_proxy'] = '';
   const endpoint = 'http://s3.invalid';
   for (const options of [{ endpoint }, { endpoint, pathStyle: false }]) {
     held.clear();
@@ -173,6 +171,86 @@ test('detects a provider that requires virtual-hosted buckets, and still refuses
   }
   expect(await failureOf({ endpoint, pathStyle: true })).toMatchObject({ why: text(/SecondLevelDomainForbidden/) });
 }, 30_000);
+
+/** Sends every request of the store to `proxy`, so that a test can use a provider's host names. */
+async function routeThrough(proxy: Server): Promise<void> {
+  const url = `http://${await listening(proxy)}`;
+  for (const name of ['HTTP_PROXY', 'http_proxy', 'HTTPS_PROXY', 'https_proxy']) process.env[name] = url;
+  process.env['NO_PROXY'] = process.env['no_proxy'] = '';
+}
+
+/** Stands in for Amazon with a bucket in Zurich. @returns the status of each answer, and the certificate's CA. */
+async function startAmazon(refusal: {
+  readonly status: number;
+  readonly code: string;
+  readonly headHasRegion: boolean;
+}) {
+  const authority = createCertificateAuthority({ clusterName: 'storage' });
+  const dnsNames = ['us-east-1', 'eu-central-2'].map((region) => `etcd-backups.s3.${region}.amazonaws.com`);
+  const names = { commonName: 's3', organizations: [], dnsNames, ipAddresses: [] };
+  const { certificate: cert, key } = issueKeyPair({ authority, profile: { ...names, usages: ['server'] } });
+  const statuses: number[] = [];
+  const amazon = createTlsServer({ cert, key }, ({ method, headers: { host, authorization = '' } }, answer) => {
+    const isRight = host === dnsNames[1] && authorization.includes('/eu-central-2/s3/');
+    const status = isRight ? 200 : refusal.status;
+    statuses.push(status);
+    if (method !== 'HEAD' || refusal.headHasRegion) answer.setHeader('x-amz-bucket-region', 'eu-central-2');
+    answer.writeHead(status, { 'content-type': 'application/xml' });
+    answer.end(isRight ? '<ListBucketResult/>' : `<Error><Code>${refusal.code}</Code></Error>`);
+  });
+  await routeThrough(
+    createServer().on('connect', (_request, socket) => {
+      socket.write('HTTP/1.1 200 OK\r\n\r\n');
+      amazon.emit('connection', socket);
+    }),
+  );
+  process.env['AWS_REGION'] = 'us-east-1';
+  return { statuses, caBundle: authority.certificate };
+}
+
+const optInRefusal = { status: 400, code: 'IllegalLocationConstraintException', headHasRegion: true };
+
+test.each([
+  ['an ordinary region', { status: 301, code: 'PermanentRedirect', headHasRegion: true }, [301]],
+  ['an opt-in region', optInRefusal, [400]],
+  ['an opt-in region that only a listing names', { ...optInRefusal, headHasRegion: false }, [400, 400, 200]],
+])('finds a bucket in %s, and remembers that region', async (_, refusal, firstStatuses) => {
+  const { statuses, caBundle } = await startAmazon(refusal);
+  const store = await open({ caBundle });
+  try {
+    for (const name of ['one', 'two']) expect(await store.stat(name, never)).toMatchObject({ name });
+  } finally {
+    await store.close();
+  }
+  expect(statuses).toEqual([...firstStatuses, 200, 200]);
+});
+
+test('names the region if the endpoint belongs to another one', async () => {
+  const { caBundle } = await startAmazon(optInRefusal);
+  expect(await failureOf({ endpoint: 'https://s3.us-east-1.amazonaws.com', caBundle }, Buffer.from('x'))).toMatchObject(
+    {
+      reason: 'store-wrong-region',
+      what: text(/is in the region eu-central-2/),
+      next: text(/--region eu-central-2.*--endpoint/),
+    },
+  );
+});
+
+test.each([
+  ["8 MiB to UCloud's US3, which takes no other size", 's3-cn-bj.ufileos.com', 8],
+  ['16 MiB to other servers, which may take only 1,000 parts', 's3.invalid', 16],
+])('sends a file of unknown size in parts of %s', async (_, host, mebibytes) => {
+  const partSizes: number[] = [];
+  await routeThrough(
+    createServer((request, answer) => {
+      if (request.method === 'PUT') partSizes.push(Number(request.headers['content-length']));
+      const status = { HEAD: 404, POST: 200 }[request.method ?? ''] ?? 403;
+      answering(status, 'application/xml', '<Result><UploadId>1</UploadId></Result>')(request, answer);
+    }),
+  );
+  await failureOf({ endpoint: `http://${host}`, region: 'eu', pathStyle: true }, Buffer.alloc(17 * 1024 ** 2));
+  expect(Math.max(...partSizes)).toBe(mebibytes * 1024 ** 2);
+});
 
 test.each([
   ['AES256', { how: 'AES256' }],
@@ -193,7 +271,9 @@ test.each([
   const endpoint = `http://${await listening(server)}`;
   // A single-part and a multipart upload.
   for (const sizeBytes of [1, 17 * 1024 ** 2]) {
-    await failureOf({ endpoint, serverSideEncryption }, Buffer.alloc(sizeBytes));
+    expect(await failureOf({ endpoint, serverSideEncryption }, Buffer.alloc(sizeBytes))).toMatchObject({
+      next: text(/SSE-KMS.*kms:GenerateDataKey and kms:Decrypt/),
+    });
   }
   expect(asked).toEqual([expected, expected]);
 });
