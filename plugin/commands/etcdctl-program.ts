@@ -16,6 +16,7 @@ import {
   notCoveredFailure,
   parseCommandLine,
   withVariables,
+  withWatchRange,
   type Syntax,
 } from './etcdctl/command-line.ts';
 import { del, get, put, watch } from './etcdctl/keys.ts';
@@ -44,7 +45,12 @@ const keyFormats = ['simple', 'json', 'fields'] as const;
 const allFormats = [...keyFormats, 'table'] as const;
 
 const onEndpoints = (run: typeof runEndpointHealth) => (call: EtcdctlCall) =>
-  run({ flags: {}, context: call.context, open: () => call.connect('all'), standIn: call });
+  run({
+    flags: {},
+    context: call.context,
+    open: () => call.connect('all'),
+    standIn: { format: call.format, isHex: call.has('hex') },
+  });
 const memberChange = (does: 'add' | 'remove' | 'update' | 'promote' | 'move-leader', operands: string, flags = '') =>
   ({
     operands,
@@ -142,8 +148,9 @@ export async function runAsEtcdTool(tool: ToolName, args: readonly string[], con
     }
     const { flags, unknownVariables } = withVariables(line.flags, found.isOffline ? {} : environment);
     for (const name of unknownVariables) terminal.note(`warning: unrecognized environment variable ${name}`);
-    assertOperands(line, found);
-    const call = new EtcdctlCall({ ...line, flags }, chooseFormat(flags.get('write-out'), found), context);
+    const wholeLine = withWatchRange({ ...line, flags }, environment);
+    assertOperands(wholeLine, found);
+    const call = new EtcdctlCall(wholeLine, chooseFormat(flags.get('write-out'), found), context);
     command = found;
     const work = Promise.resolve(command.run(call, tool)).then((exit) => exit ?? exitCode.done);
     return await (command.cleansUp ? work : raceAbort(work, signal));

@@ -36,19 +36,24 @@ export type EtcdctlColumn<Row> = readonly [header: string, cell: (row: Row) => s
 /** A line of `-w fields`, or undefined for the empty line that ends a record. */
 export type EtcdctlField = readonly [name: string, value: string | number | bigint | boolean] | undefined;
 
-interface EtcdctlResult<Row> {
+/** The etcdctl whose output to imitate. */
+export interface EtcdctlStyle {
+  readonly version?: string | undefined;
+  /** Set with `--hex`. */
+  readonly isHex?: boolean | undefined;
+}
+
+interface EtcdctlResult<Row> extends EtcdctlStyle {
   readonly json: object;
   readonly columns: readonly EtcdctlColumn<Row>[];
   readonly rows: readonly Row[];
   readonly fields?: readonly EtcdctlField[];
-  /** The version of etcdctl whose table lines to draw. */
-  readonly version?: string | undefined;
 }
 
 export function formatLikeEtcdctl<Row>(format: EtcdctlFormat, result: EtcdctlResult<Row>): string {
   const { json, columns, rows, fields = [], version = '' } = result;
   if (format === 'json') return `${jsonText(json)}\n`;
-  if (format === 'fields') return formatFields(fields);
+  if (format === 'fields') return formatFields(fields, result);
   const cells = rows.map((row) => columns.map(([, cell]) => toSingleLine(String(cell(row)))));
   const headers = columns.map(([header]) => header.toUpperCase());
   const glyphs = etcdVersionHasBehavior(version, 'drawsUnicodeTables') ? '─│┌┬┐├┼┤└┴┘' : '-|+++++++++';
@@ -71,8 +76,20 @@ function drawTable(headers: readonly string[], rows: readonly (readonly string[]
   return [border(2), drawRow(headers, center), border(5), ...rows.map((row) => drawRow(row, alignRight)), border(8)];
 }
 
-export function formatFields(fields: readonly EtcdctlField[]): string {
-  return fields.map((field) => (field === undefined ? '\n' : `"${field[0]}" : ${field[1]}\n`)).join('');
+/** The fields that `--hex` changes, with their minimum widths. A sign counts toward the width. */
+const hexFieldWidths: Readonly<Record<string, number>> = { ClusterID: 0, MemberID: 0, ID: 0, Lease: 16, PrevLease: 16 };
+
+export function formatFields(fields: readonly EtcdctlField[], { version = '', isHex = false }: EtcdctlStyle): string {
+  const hasHexFields = etcdVersionHasBehavior(version, 'printsHexFields');
+  const formatField = ([name, value]: NonNullable<EtcdctlField>) => {
+    if (hasHexFields && name === 'Revision' && value === 0n) return '';
+    const width = hasHexFields && isHex ? hexFieldWidths[name] : undefined;
+    if (width === undefined || typeof value !== 'bigint') return `"${name}" : ${value}\n`;
+    const digits =
+      value < 0n ? `-${(-value).toString(16).padStart(width - 1, '0')}` : value.toString(16).padStart(width, '0');
+    return `"${name}" : ${digits}\n`;
+  };
+  return fields.map((field) => (field === undefined ? '\n' : formatField(field))).join('');
 }
 
 export function headerFields({ cluster_id, member_id, revision, raft_term }: ReplyHeader): EtcdctlField[] {
@@ -105,6 +122,19 @@ const memberColumns: readonly EtcdctlColumn<ListedMember>[] = [
 
 export function memberJson({ id, name, peerUrls, clientUrls, learner }: ListedMember): object {
   return protoJson({ ID: decimalId(id), name, peerURLs: peerUrls, clientURLs: clientUrls, isLearner: learner });
+}
+
+/** The JSON of a member command, with the IDs in hexadecimal if that version of etcdctl obeys `--hex` there. */
+export function withStyledIds(json: object, { version = '', isHex = false }: EtcdctlStyle): object {
+  if (!isHex || !etcdVersionHasBehavior(version, 'printsHexMembers')) return json;
+  const convertFields = (message: object): object =>
+    Object.fromEntries(Object.entries(message).map(([name, value]) => [name, convert(name, value)]));
+  const convert = (name: string, value: unknown): unknown => {
+    if (typeof value === 'bigint' && ['cluster_id', 'member_id', 'ID'].includes(name)) return value.toString(16);
+    if (Array.isArray(value)) return value.map((item) => convert(name, item));
+    return typeof value === 'object' && value !== null ? convertFields(value) : value;
+  };
+  return convertFields(json);
 }
 
 export function memberListResult(header: ReplyHeader, members: readonly ListedMember[]): EtcdctlResult<ListedMember> {

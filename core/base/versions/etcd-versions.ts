@@ -124,6 +124,12 @@ const behaviors = {
   printsHealthAsLog: { ranges: [['3.0.0', '3.5.0']], source: 'printer_simple.go of 3.4.37 and 3.5.0' },
   /** etcdctl prints a hash's revision, a defragmentation's duration, and whether a new member is a learner. */
   hasEtcdctl36Output: { ranges: [['3.6.0']], source: 'etcdctl/ctlv3/command of 3.6.5' },
+  /** `etcdctl del KEY END` gives the user no time to cancel. */
+  deletesRangeAtOnce: { ranges: [['3.0.0', '3.6.0']], source: 'del_command.go of 3.5.33 and 3.6.0' },
+  /** In `-w fields`, etcdctl obeys `--hex`, and leaves out a revision of 0. */
+  printsHexFields: { ranges: [['3.6.0']], source: 'printer_fields.go of 3.5.33 and 3.6.0' },
+  /** In `-w json`, every member command of etcdctl obeys `--hex`, and nothing but the IDs changes. */
+  printsHexMembers: { ranges: [['3.7.0']], source: 'printer_json.go of 3.6.14 and 3.7.0' },
   /** etcdctl and etcdutl draw their tables with Unicode lines. */
   drawsUnicodeTables: { ranges: [['3.7.0']], source: 'printer_table.go of 3.7.1' },
   /** `etcdctl snapshot restore` exists. */

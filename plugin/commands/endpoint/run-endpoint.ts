@@ -26,7 +26,7 @@ import {
 
 type Options = CommandInput<{ readonly allMembers?: boolean; readonly writeOut?: string }> & {
   /** Set under etcdctl's name. Streams and table lines then follow the members' version too. */
-  readonly standIn?: { readonly format: EtcdctlFormat };
+  readonly standIn?: { readonly format: EtcdctlFormat; readonly isHex: boolean };
 };
 
 function formatOf({ standIn, flags }: Options): EtcdctlFormat {
@@ -107,8 +107,8 @@ export async function runEndpointStatus(options: Options): Promise<ExitCode> {
     isNew && !hasNewColumns ? [] : [[header, cell] as const],
   );
   const fields = rows.flatMap((row) => toStatusFields(row, hasNewColumns));
-  const version = imitatedVersion(options, probed);
-  terminal.print(formatLikeEtcdctl(format, { json: rows.map(toStatusJson), columns, rows, fields, version }));
+  const style = { version: imitatedVersion(options, probed), isHex: options.standIn?.isHex };
+  terminal.print(formatLikeEtcdctl(format, { json: rows.map(toStatusJson), columns, rows, fields, ...style }));
   return rows.length === probed.length ? exitCode.done : exitCode.failed;
 }
 

@@ -8,7 +8,7 @@ import type { ClusterAccessFlags, CommandContext } from '../../connect/context.t
 import { chooseMember, statusOf } from '../../connect/endpoints/choose-member.ts';
 import { connectToEndpoints } from '../../connect/endpoints/connect-endpoints.ts';
 import { endpointSettingsOf } from '../../connect/endpoints/settings.ts';
-import type { EtcdctlFormat } from '../../report/etcdctl-format.ts';
+import type { EtcdctlFormat, EtcdctlStyle } from '../../report/etcdctl-format.ts';
 import type { CommandLine } from './command-line.ts';
 
 const defaultTimeoutMs = 5_000;
@@ -39,6 +39,11 @@ export class EtcdctlCall {
 
   has(flag: string): boolean {
     return this.#flags.get(flag) === 'true';
+  }
+
+  /** The style for `formatFields`. Other formats don't need it, so they save the request for the member's version. */
+  async fieldStyleOf(member: MemberEndpoint): Promise<EtcdctlStyle> {
+    return this.format === 'fields' ? { version: await etcdVersionOf(member), isHex: this.has('hex') } : {};
   }
 
   /** The timeout for one request. */

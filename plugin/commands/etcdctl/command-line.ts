@@ -66,7 +66,7 @@ export function parseCommandLine(
   if (unknownFlag !== undefined) {
     throw notCoveredFailure(`the flag ${unknownFlag.length > 1 ? '--' : '-'}${unknownFlag}`);
   }
-  if (name === 'watch' && words.length > 0) return { name, operands: words, flags, handler: rest };
+  if (name === 'watch') return { name, operands: words, flags, handler: rest };
   return { name, operands: [...words, ...rest], flags };
 }
 
@@ -112,7 +112,7 @@ export function withVariables(
 ): { readonly flags: CommandLine['flags']; readonly unknownVariables: readonly string[] } {
   const [allFlags, unknownVariables] = [new Map(flags), [] as string[]];
   for (const [variable, value = ''] of Object.entries(environment)) {
-    if (!/^ETCDCTL_(?!API$)/.test(variable)) continue;
+    if (!/^ETCDCTL_(?!(API|WATCH_KEY|WATCH_RANGE_END)$)/.test(variable)) continue;
     const flag = variable.slice('ETCDCTL_'.length).toLowerCase().replaceAll('_', '-');
     const term = globalFlags.split(' ').find((each) => each.replace('=', '') === flag);
     if (term !== undefined && flags.has(flag)) {
@@ -128,6 +128,25 @@ export function withVariables(
     else allFlags.set(flag, term.endsWith('=') ? value : switchValue(variable, value));
   }
   return { flags: allFlags, unknownVariables };
+}
+
+/**
+ * Takes the range of `watch` from ETCDCTL_WATCH_KEY and ETCDCTL_WATCH_RANGE_END.
+ * @throws {Failure} exit code 2, if the command line has a key too, or if only the end is set.
+ */
+export function withWatchRange(line: CommandLine, environment: NodeJS.ProcessEnv): CommandLine {
+  const { ETCDCTL_WATCH_KEY: key = '', ETCDCTL_WATCH_RANGE_END: end = '' } = environment;
+  if (line.name !== 'watch' || (key === '' && end === '')) return line;
+  if (key === '') {
+    throw wrongUsage('ETCDCTL_WATCH_RANGE_END is set, but ETCDCTL_WATCH_KEY is empty', 'set both, or neither');
+  }
+  if (line.operands.length > 0) {
+    throw wrongUsage(
+      'the key is given both as an argument and in ETCDCTL_WATCH_KEY',
+      'unset the variable, or leave out the argument',
+    );
+  }
+  return { ...line, operands: end === '' ? [key] : [key, end] };
 }
 
 /** @throws {Failure} exit code 2. */

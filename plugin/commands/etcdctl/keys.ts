@@ -4,6 +4,7 @@ import { once } from 'node:events';
 import { buffer } from 'node:stream/consumers';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { Failure, messageOf, wrongUsage } from '../../../core/base/errors/failure.ts';
+import { etcdVersionHasBehavior } from '../../../core/base/versions/etcd-versions.ts';
 import {
   callDirectly,
   watchDirectly,
@@ -19,9 +20,10 @@ import {
   hexEscapes,
   protoJson,
   type EtcdctlField,
+  type EtcdctlStyle,
 } from '../../report/etcdctl-format.ts';
 import { jsonText } from '../../report/output.ts';
-import type { EtcdctlCall } from './call.ts';
+import { etcdVersionOf, type EtcdctlCall } from './call.ts';
 import { badChoiceFailure, parseInteger } from './command-line.ts';
 
 const zeroByte = Buffer.from([0]);
@@ -29,6 +31,7 @@ const newline = Buffer.from('\n');
 /** etcd counts the remaining keys for each page, so smaller pages would slow a long listing down. */
 const keysPerPage = 2_000n;
 const rewatchMs = 500;
+const timeToCancelMs = 2_000;
 
 function rangeOf(call: EtcdctlCall): { readonly key: Buffer; readonly range_end?: Buffer } {
   const [name = '', end] = call.operands;
@@ -51,7 +54,7 @@ function choiceOf(call: EtcdctlCall, flag: string, choices: readonly string[]): 
 }
 
 /** The pairs in the simple format, or in `fields` with this prefix before each name. */
-function formatPairs(call: EtcdctlCall, pairs: readonly (KeyValue | null)[], prefix = ''): Buffer {
+function formatPairs(call: EtcdctlCall, style: EtcdctlStyle, pairs: readonly (KeyValue | null)[], prefix = ''): Buffer {
   const toFields = (pair: KeyValue): EtcdctlField[] => [
     [`${prefix}Key`, goQuote(pair.key)],
     [`${prefix}CreateRevision`, pair.create_revision],
@@ -61,7 +64,7 @@ function formatPairs(call: EtcdctlCall, pairs: readonly (KeyValue | null)[], pre
     [`${prefix}Lease`, pair.lease],
   ];
   const present = pairs.filter((pair) => pair !== null);
-  if (call.format === 'fields') return Buffer.from(formatFields(present.flatMap(toFields)));
+  if (call.format === 'fields') return Buffer.from(formatFields(present.flatMap(toFields), style));
   const lines = present.flatMap(({ key, value }) => (call.has('print-value-only') ? [value] : [key, value]));
   return Buffer.concat(lines.flatMap((line) => [call.has('hex') ? Buffer.from(hexEscapes(line)) : line, newline]));
 }
@@ -92,21 +95,24 @@ async function* formatListing(call: EtcdctlCall): AsyncGenerator<Buffer | string
   const limit = BigInt(parseInteger('--limit', call.value('limit')));
   const isPaged = limit <= 0n && request.sort_target === 0 && request.sort_order !== 2;
   const target = await call.target();
+  const style = await call.fieldStyleOf(target.member);
   const read = (changes: object) =>
     callDirectly(target, 'KV.Range', { ...request, limit: String(isPaged ? keysPerPage : limit), ...changes });
   let page = await read({});
   const { header, count } = page;
   const revision = BigInt(request.revision) > 0n ? request.revision : String(header.revision);
-  if (format === 'fields') yield formatFields(headerFields(header));
+  if (format === 'fields') yield formatFields(headerFields(header), style);
   if (format === 'json') yield `{"header":${jsonText(protoJson(header))}`;
   const hasKeys = page.kvs.length > 0;
   for (let separator = ',"kvs":['; page.kvs.length > 0; separator = ',') {
-    yield format === 'json' ? separator + jsonText(page.kvs.map(protoJson)).slice(1, -1) : formatPairs(call, page.kvs);
+    yield format === 'json'
+      ? separator + jsonText(page.kvs.map(protoJson)).slice(1, -1)
+      : formatPairs(call, style, page.kvs);
     if (!isPaged || !page.more) break;
     page = await read({ key: Buffer.concat([page.kvs.at(-1)?.key ?? zeroByte, zeroByte]), revision });
   }
   const { more } = page;
-  if (format === 'fields') yield formatFields(Object.entries({ More: more, Count: count }));
+  if (format === 'fields') yield formatFields(Object.entries({ More: more, Count: count }), style);
   const ending = [hasKeys ? ']' : '', more ? ',"more":true' : '', count > 0n ? `,"count":${count}` : ''];
   if (format === 'json') yield `${ending.join('')}}\n`;
 }
@@ -119,7 +125,9 @@ export async function put(call: EtcdctlCall): Promise<void> {
   const readsInput = given === undefined && !ignoresValue;
   const value = readsInput ? await buffer(call.context.terminal.takeInput()) : Buffer.from(given ?? '');
   if (readsInput && value.length === 0) throw wrongUsage('put needs a value, as an argument or on standard input');
-  const reply = await callDirectly(await call.target(), 'KV.Put', {
+  const target = await call.target();
+  const style = await call.fieldStyleOf(target.member);
+  const reply = await callDirectly(target, 'KV.Put', {
     key: Buffer.from(key),
     value,
     lease: String(BigInt.asIntN(64, BigInt(`0x${lease}`))),
@@ -127,18 +135,29 @@ export async function put(call: EtcdctlCall): Promise<void> {
     ignore_value: ignoresValue,
     ignore_lease: call.has('ignore-lease'),
   });
-  printChange(call, reply, { simple: 'OK', fields: headerFields(reply.header), oldPairs: [reply.prev_kv] });
+  printChange(call, style, reply, { simple: 'OK', fields: headerFields(reply.header), oldPairs: [reply.prev_kv] });
 }
 
 export async function del(call: EtcdctlCall): Promise<void> {
   const request = { ...rangeOf(call), prev_kv: call.has('prev-kv') };
-  const reply = await callDirectly(await call.target(), 'KV.DeleteRange', request);
+  const target = await call.target();
+  const style = await call.fieldStyleOf(target.member);
+  const [key = '', end] = call.operands;
+  const mayMeanTwoKeys = end !== undefined && !call.has('range');
+  if (mayMeanTwoKeys && !etcdVersionHasBehavior(await etcdVersionOf(target.member), 'deletesRangeAtOnce')) {
+    call.context.terminal.note(
+      `Warning: all keys from ${goQuote(key)} up to ${goQuote(end)} will be deleted in ${timeToCancelMs / 1000} seconds. Press Ctrl-C to cancel. --range skips this delay.`,
+    );
+    await sleep(timeToCancelMs, undefined, { signal: call.context.signal });
+  }
+  const reply = await callDirectly(target, 'KV.DeleteRange', request);
   const fields: EtcdctlField[] = [...headerFields(reply.header), ['Deleted', reply.deleted]];
-  printChange(call, reply, { simple: String(reply.deleted), fields, oldPairs: reply.prev_kvs });
+  printChange(call, style, reply, { simple: String(reply.deleted), fields, oldPairs: reply.prev_kvs });
 }
 
 function printChange(
   call: EtcdctlCall,
+  style: EtcdctlStyle,
   reply: object,
   result: { readonly simple: string; readonly fields: EtcdctlField[]; readonly oldPairs: readonly (KeyValue | null)[] },
 ): void {
@@ -147,8 +166,8 @@ function printChange(
     terminal.print(`${jsonText(protoJson(reply))}\n`);
     return;
   }
-  terminal.print(call.format === 'fields' ? formatFields(result.fields) : `${result.simple}\n`);
-  terminal.print(formatPairs(call, result.oldPairs, 'Prev'));
+  terminal.print(call.format === 'fields' ? formatFields(result.fields, style) : `${result.simple}\n`);
+  terminal.print(formatPairs(call, style, result.oldPairs, 'Prev'));
 }
 
 export async function watch(call: EtcdctlCall): Promise<void> {
@@ -164,12 +183,13 @@ async function* formatWatch(call: EtcdctlCall): AsyncGenerator<Buffer | string, 
   while (!terminal.resultsClosed.aborted) {
     try {
       const { member } = await call.target();
+      const style = await call.fieldStyleOf(member);
       for await (const reply of watchDirectly(member, { ...request, start_revision: String(nextRevision) }, signal)) {
         if (reply.canceled) throw watchEndedFailure(reply.cancel_reason || compactedText);
         hasBegun = true;
         if (nextRevision === 0n) nextRevision = reply.header.revision + 1n;
         nextRevision = (reply.events.at(-1)?.kv.mod_revision ?? nextRevision - 1n) + 1n;
-        if (reply.events.length > 0) yield* formatEvents(call, reply);
+        if (reply.events.length > 0) yield* formatEvents(call, style, reply);
         await runHandler(call, reply);
       }
     } catch (error) {
@@ -224,7 +244,7 @@ function watchEndedFailure(why: string): Failure {
   return new Failure({ reason: 'watch-ended', what: 'watch is canceled by the server', why });
 }
 
-function formatEvents(call: EtcdctlCall, { header, events }: WatchReply): (Buffer | string)[] {
+function formatEvents(call: EtcdctlCall, style: EtcdctlStyle, { header, events }: WatchReply): (Buffer | string)[] {
   if (call.format === 'json') {
     const json = { Header: protoJson(header), Events: events.map(protoJson) };
     return [`${jsonText({ ...json, CompactRevision: 0, Canceled: false, Created: false })}\n`];
@@ -232,8 +252,8 @@ function formatEvents(call: EtcdctlCall, { header, events }: WatchReply): (Buffe
   const isSimple = call.format === 'simple';
   const parts = events.flatMap(({ type, kv, prev_kv: oldPair }) => {
     const name = type === 0 ? 'PUT' : 'DELETE';
-    const heading = isSimple ? `${name}\n` : formatFields([['Type', name]]);
-    return [Buffer.from(heading), formatPairs(call, [oldPair], 'Prev'), formatPairs(call, [kv])];
+    const heading = isSimple ? `${name}\n` : formatFields([['Type', name]], style);
+    return [Buffer.from(heading), formatPairs(call, style, [oldPair], 'Prev'), formatPairs(call, style, [kv])];
   });
-  return [isSimple ? '' : formatFields(headerFields(header)), Buffer.concat(parts)];
+  return [isSimple ? '' : formatFields(headerFields(header), style), Buffer.concat(parts)];
 }

@@ -10,6 +10,7 @@ import {
   protoJson,
   type EtcdctlColumn,
   type EtcdctlField,
+  type EtcdctlStyle,
 } from '../../report/etcdctl-format.ts';
 import { jsonText } from '../../report/output.ts';
 import { etcdVersionOf, type EtcdctlCall } from './call.ts';
@@ -25,7 +26,8 @@ const alarmNames = ['NONE', 'NOSPACE', 'CORRUPT'];
 const deactivateAction = 2;
 
 export async function listAlarms(call: EtcdctlCall): Promise<void> {
-  printAlarms(call, await callDirectly(await call.target(), 'Maintenance.Alarm', {}));
+  const target = await call.target();
+  printAlarms(call, await call.fieldStyleOf(target.member), await callDirectly(target, 'Maintenance.Alarm', {}));
 }
 
 export async function disarmAlarms(call: EtcdctlCall): Promise<void> {
@@ -37,11 +39,12 @@ export async function disarmAlarms(call: EtcdctlCall): Promise<void> {
     alarms.push(...(await callDirectly(target, 'Maintenance.Alarm', request)).alarms);
   }
   // etcdctl's JSON has no header here.
-  printAlarms(call, { header, alarms }, { alarms });
+  printAlarms(call, await call.fieldStyleOf(target.member), { header, alarms }, { alarms });
 }
 
 function printAlarms(
   { format, context }: EtcdctlCall,
+  style: EtcdctlStyle,
   reply: DirectReply<'Maintenance.Alarm'>,
   json: object = reply,
 ): void {
@@ -52,7 +55,7 @@ function printAlarms(
   const fields = [...headerFields(reply.header), ...alarms.flatMap((alarm) => [...Object.entries(alarm), undefined])];
   const lines = alarms.map(({ MemberID, AlarmType }) => `memberID:${MemberID} alarm:${AlarmType} \n`);
   if (format === 'json') context.terminal.print(`${jsonText(protoJson(json))}\n`);
-  else context.terminal.print(format === 'fields' ? formatFields(fields) : lines.join(''));
+  else context.terminal.print(format === 'fields' ? formatFields(fields, style) : lines.join(''));
 }
 
 type HashRow = DirectReply<'Maintenance.HashKV'> & { readonly endpoint: string };
@@ -85,6 +88,6 @@ export async function hashKeys(call: EtcdctlCall): Promise<ExitCode> {
     undefined,
   ]);
   const json = rows.map(({ endpoint, ...reply }) => ({ Endpoint: endpoint, HashKV: protoJson(reply) }));
-  context.terminal.print(formatLikeEtcdctl(format, { json, columns, rows, fields, version }));
+  context.terminal.print(formatLikeEtcdctl(format, { json, columns, rows, fields, version, isHex: call.has('hex') }));
   return rows.length === endpoints.length ? exitCode.done : exitCode.failed;
 }

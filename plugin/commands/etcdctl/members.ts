@@ -18,6 +18,7 @@ import {
   memberListResult,
   protoJson,
   toReplyHeader,
+  withStyledIds,
 } from '../../report/etcdctl-format.ts';
 import { jsonText } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
@@ -36,17 +37,19 @@ export async function listMembers(call: EtcdctlCall): Promise<void> {
   const version = await etcdVersionOf(member);
   // The misspelling is etcdctl's.
   const urlsField = etcdVersionHasBehavior(version, 'hasEtcdctl36Output') ? 'clientURLs' : 'clientURLS';
-  const hexJson = {
+  const oldHexJson = {
     header: { cluster_id: header.clusterId, member_id: header.memberId, raft_term: header.raftTerm },
     members: members.map(({ id, name, peerUrls, clientUrls }) => ({
       ID: id,
       name,
       peerURLs: peerUrls,
-      [urlsField]: clientUrls,
+      [urlsField]: clientUrls.length === 0 ? null : clientUrls,
     })),
   };
-  const result = { ...memberListResult(toReplyHeader(header), members), ...(call.has('hex') && { json: hexJson }) };
-  call.context.terminal.print(formatLikeEtcdctl(call.format, { ...result, version }));
+  const [result, style] = [memberListResult(toReplyHeader(header), members), { version, isHex: call.has('hex') }];
+  const hasOldHexJson = style.isHex && !etcdVersionHasBehavior(version, 'printsHexMembers');
+  const json = hasOldHexJson ? oldHexJson : withStyledIds(result.json, style);
+  call.context.terminal.print(formatLikeEtcdctl(call.format, { ...result, ...style, json }));
 }
 
 function readChange(call: EtcdctlCall, does: MemberChange['does']): MemberChange {
@@ -110,7 +113,8 @@ function formatChange(call: EtcdctlCall, does: MemberChange['does'], result: Mem
   if (call.format === 'json') {
     const header = toReplyHeader({ clusterId, memberId: viaId, raftTerm });
     const added = does === 'add' ? memberJson({ ...member, name: '' }) : undefined;
-    return `${jsonText(protoJson({ header, member: added, members: members.map(memberJson) }))}\n`;
+    const json = protoJson({ header, member: added, members: members.map(memberJson) });
+    return `${jsonText(withStyledIds(json, { version, isHex: call.has('hex') }))}\n`;
   }
   const role = member.learner && etcdVersionHasBehavior(version, 'hasEtcdctl36Output') ? ' as learner' : '';
   const verb = { add: `added${role} to`, remove: 'removed from', update: 'updated in', promote: 'promoted in' }[does];

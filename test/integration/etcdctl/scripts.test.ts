@@ -125,6 +125,19 @@ test.each(scripts)('$title', async (script) => {
   }
 });
 
+test('runs the handler of a watch whose range comes from variables', async () => {
+  const text = `$TOOLS/etcdctl put /range/b 1 > /dev/null; rev=$($TOOLS/etcdctl get /range/b -w fields | awk '/ModRevision/ { print $3 }')
+    ETCDCTL_WATCH_KEY=/range/a ETCDCTL_WATCH_RANGE_END=/range/c timeout 20 etcdctl watch --rev $rev -- sh -c 'echo $ETCD_WATCH_KEY; exit 1'`;
+  const script = {
+    title: 'watch range',
+    source: '',
+    isPlain: true,
+    text,
+    shows: /PUT\n.range.b\n1\n".range.b"/,
+  } as const;
+  await compare(script, script.shows, {});
+});
+
 test.each(scripts.filter(({ showsInOutage }) => showsInOutage))('with a member down: $title', async (script) => {
   etcds[0]?.kill('SIGKILL');
   await real('until etcdctl --endpoints=10.0.0.2:2379,10.0.0.3:2379 endpoint health; do sleep 0.2; done', script);

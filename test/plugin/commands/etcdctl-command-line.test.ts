@@ -1,5 +1,5 @@
 import { expect, test } from '@jest/globals';
-import { parseCommandLine, withVariables } from '../../../plugin/commands/etcdctl/command-line.ts';
+import { parseCommandLine, withVariables, withWatchRange } from '../../../plugin/commands/etcdctl/command-line.ts';
 
 const commands = {
   get: { operands: 'KEY [END]', flags: 'prefix rev=' },
@@ -39,6 +39,23 @@ test.each([
 
 test('treats the words after `watch KEY --` as a command', () => {
   expect(parse('watch a -- echo -n')).toMatchObject({ operands: ['a'], handler: ['echo', '-n'] });
+});
+
+test('takes the range of a watch from its variables', () => {
+  const environment = { ETCDCTL_WATCH_KEY: 'a', ETCDCTL_WATCH_RANGE_END: 'b' };
+  expect(withWatchRange(parse('watch -- echo'), environment)).toMatchObject({
+    operands: ['a', 'b'],
+    handler: ['echo'],
+  });
+  expect(withWatchRange(parse('get c'), environment).operands).toEqual(['c']);
+  expect(withVariables(new Map(), environment).unknownVariables).toEqual([]);
+});
+
+test.each([
+  [{ ETCDCTL_WATCH_KEY: 'a' }, 'both as an argument and in ETCDCTL_WATCH_KEY'],
+  [{ ETCDCTL_WATCH_RANGE_END: 'b' }, 'ETCDCTL_WATCH_KEY is empty'],
+])('refuses `watch KEY` with %j', (environment, message) => {
+  expect(() => withWatchRange(parse('watch c'), environment)).toThrow(message);
 });
 
 test('reads the variables of global flags, and reports other variables', () => {

@@ -2,6 +2,7 @@ import { expect, test } from '@jest/globals';
 import {
   decimalId,
   formatDecimalSize,
+  formatFields,
   formatGoDuration,
   formatLikeEtcdctl,
   protoJson,
@@ -42,6 +43,18 @@ test.each([
   [{ writeOut: 'json', output: 'json' }, '-w and -o cannot be used together'],
 ])('refuses %j', (flags, what) => {
   expect(() => parseWriteOut(flags)).toThrow(what);
+});
+
+test.each([
+  [{ version: '3.5.33', isHex: true }, '"ID" : 26 "Revision" : 0 "Leader" : 26 "Lease" : 26 "PrevLease" : -26 '],
+  [{ version: '3.6.0' }, '"ID" : 26 "Leader" : 26 "Lease" : 26 "PrevLease" : -26 '],
+  [
+    { version: '3.6.0', isHex: true },
+    '"ID" : 1a "Leader" : 26 "Lease" : 000000000000001a "PrevLease" : -00000000000001a ',
+  ],
+])('prints the fields of etcdctl %j', (style, text) => {
+  const fields = Object.entries({ ID: 26n, Revision: 0n, Leader: 26n, Lease: 26n, PrevLease: -26n });
+  expect(formatFields(fields, style).replaceAll('\n', ' ')).toBe(text);
 });
 
 test('quotes bytes as Go does', () => {
