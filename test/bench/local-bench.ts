@@ -27,6 +27,7 @@ export async function openLocalBench(bench: Bench) {
     quotaBytes: 16 * 1024 ** 3,
   });
   // Only this checkout's agent can be enrolled by this checkout's code.
+  await cluster.killAgent('n1');
   await cluster.restartAgent('n1', {}, join(dirname(bench.program), 'program/kubectl-etcd-agent'));
   const plugin: Plugin = pluginOf(bench, cluster.environment);
   /** Runs a command, and also reports what the agent used meanwhile. */
