@@ -1,5 +1,5 @@
 /**
- * Every reason for a Failure, grouped as in docs/reference/troubleshooting.md. Never rename a reason, because scripts
+ * Every reason for a Failure. docs/reference/troubleshooting.md lists them too. Never rename a reason, because scripts
  * match on them.
  */
 // oxfmt-ignore

@@ -12,26 +12,24 @@ async function move(scene: Scene, nodes: readonly string[]): Promise<void> {
   await scene.start();
 }
 
-const rest = 'Also updates certificates, kubeconfigs, ConfigMaps and the workers in `--ssh`.';
-
 export const addresses: readonly Disaster[] = [
   {
     symptom: 'The only member has a new address',
     members: 1,
-    cure: `Runs \`readdress\`, which updates the member list. ${rest}`,
+    cure: 'Runs `readdress`.',
     injure: (scene) => move(scene, scene.nodes),
   },
   {
     symptom: 'One member has a new address',
     agentsMatter: true,
     members: 3,
-    cure: `Runs \`readdress\`: the others update the member list, and it keeps its data. ${rest}`,
+    cure: 'Runs `readdress`.',
     injure: (scene) => move(scene, scene.nodes.slice(-1)),
   },
   {
     symptom: 'All members have new addresses',
     members: 3,
-    cure: `Runs \`readdress\`: the member with the newest data starts at its new address, and the others copy from it. ${rest}`,
+    cure: 'Runs `readdress`.',
     injure: (scene) => move(scene, scene.nodes),
   },
 ];

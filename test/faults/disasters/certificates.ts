@@ -2,7 +2,7 @@
 import type { X509Certificate } from 'node:crypto';
 import { readFile, rm, writeFile } from 'node:fs/promises';
 import { expired } from '../../support/local/expired-pki.ts';
-import type { Disaster } from './disaster.ts';
+import { tellsYou, type Disaster } from './disaster.ts';
 import type { Scene } from './scene.ts';
 
 type Which = (certificate: X509Certificate) => boolean;
@@ -31,7 +31,7 @@ export const certificates: readonly Disaster[] = ([1, 3] as const).flatMap((memb
     error,
     members,
     etcdTls: true,
-    cure: "Renews them on all nodes, with the API server's, the kubeconfigs and the kubelet's if those have expired too. Then renews the workers in `--ssh`.",
+    cure: 'Runs `certs renew`.',
     injure: (scene) => bootExpired(scene, ({ ca }) => !ca),
   },
   {
@@ -39,14 +39,14 @@ export const certificates: readonly Disaster[] = ([1, 3] as const).flatMap((memb
     error,
     members,
     etcdTls: true,
-    cure: 'Signs the CA again with the same key, and renews the certificates.',
+    cure: 'Runs `certs renew`.',
     injure: (scene) => bootExpired(scene, ({ ca }) => ca),
   },
   {
     symptom: 'The CA has expired, and its key is not on the nodes',
     members,
     etcdTls: true,
-    cure: 'Prints a command to run on the machine that has the key.',
+    cure: tellsYou,
     person: /openssl x509 -in ca\.crt -signkey ca\.key/,
     injure: async (scene) => {
       await bootExpired(scene, ({ ca }) => ca);

@@ -2,7 +2,7 @@
  * Causes of "The connection to the server was refused" that lie next to etcd. test/e2e/control-plane.test.ts plays each
  * on a kubeadm node, with agents that were there before and with agents that arrive afterwards.
  */
-import type { Described } from './disaster.ts';
+import { tellsYou, type Described } from './disaster.ts';
 
 export interface Mishap extends Described {
   /** A shell script for the node. */
@@ -37,14 +37,14 @@ const killAll = kill('etcd kube-apiserver');
 /** After an edit, saves the half minute that a graceful stop takes. */
 export const killApiServer = `sleep 1; ${kill('kube-apiserver')}`;
 export const rebootKubelet = `systemctl stop kubelet; ${killAll}; systemctl start kubelet`;
-const putsBack = 'Puts back the version that last worked.';
+const putsBack = 'Undoes the change.';
 
 export const mishaps = {
   // Like k8s#98862.
   auditPolicy: {
     symptom: 'An audit policy was added to the API server without a volume',
     error: 'loading audit policy file: failed to read file path',
-    cure: `Says that the pod doesn't mount the file. ${putsBack}`,
+    cure: putsBack,
     injure: `touch /etc/kubernetes/audit.yaml; ${addFlag('kube-apiserver', '--audit-policy-file=/etc/kubernetes/audit.yaml')}; ${killApiServer}`,
     named: /CRITICAL +no API server works[^]*audit.yaml exists on the node, but the pod does not mount it/,
     change: /\+ --audit-policy-file=\/etc\/kubernetes\/audit.yaml/,
@@ -52,20 +52,20 @@ export const mishaps = {
   },
   movedManifest: {
     symptom: 'etcd.yaml was moved out of the manifest folder and forgotten',
-    cure: "Finds the file, checks etcd's data, and puts it back.",
+    cure: putsBack,
     injure: `mv ${etcd} /etc/kubernetes/; ${killApiServer}`,
     named: /etcd on cp1 has no manifest[^]*\/etc\/kubernetes\/etcd.yaml/,
   },
   // Like kubeadm#110.
   kubeletStopped: {
     symptom: 'The kubelet is stopped, or was not started at boot',
-    cure: "Checks etcd's data, and starts the kubelet.",
+    cure: 'Starts what is stopped.',
     injure: `systemctl stop kubelet; ${killAll}`,
     named: /the kubelet on cp1 is stopped/,
   },
   tab: {
     symptom: 'A line in etcd.yaml is indented with a tab',
-    cure: `Names the line. ${putsBack}`,
+    cure: putsBack,
     injure: `${edit(etcd, 's|^    - etcd$|&\\n\\t- --log-level=warn|')}; ${rebootKubelet}`,
     named: /etcd.yaml is invalid: line \d+/,
     change: /\+ --log-level=warn/,
@@ -75,7 +75,7 @@ export const mishaps = {
   kubeletConfigBroken: {
     symptom: "The kubelet's configuration is no longer valid YAML",
     error: 'failed to load kubelet config file',
-    cure: `Names the line. ${putsBack}`,
+    cure: putsBack,
     injure: `printf '\\tmaxPods: 200\\n' >> ${kubeletConfig}; ${rebootKubelet}`,
     named: /config.yaml is invalid: line \d+/,
     change: /\+ maxPods: 200/,
@@ -93,7 +93,7 @@ export const mishaps = {
   },
   dataDirNotMounted: {
     symptom: "etcd's --data-dir was changed, but not its volume",
-    cure: 'Explains that etcd has started without its data, and how to correct the path. Changes nothing.',
+    cure: tellsYou,
     injure: `${edit(etcd, 's|--data-dir=.*|--data-dir=/var/lib/etcd-restored|')}; sleep 1; ${killAll}; sleep 15`,
     named: /--data-dir is \/var\/lib\/etcd-restored, but the pod does not mount/,
     change: /\+ --data-dir=\/var\/lib\/etcd-restored/,
@@ -102,7 +102,7 @@ export const mishaps = {
   },
   dataDirRemoved: {
     symptom: "etcd's --data-dir was removed",
-    cure: 'Shows the missing flag, and how to get back to the data. Changes nothing.',
+    cure: tellsYou,
     injure: `${edit(etcd, '/--data-dir/d')}; sleep 1; ${killAll}; sleep 15`,
     named: /does not see its data[^]*- --data-dir=\/var\/lib\/etcd/,
     isUnsafeToUndo: true,
@@ -111,7 +111,7 @@ export const mishaps = {
   // Like scholzj/terraform-aws-kubernetes#35.
   runtimeStopped: {
     symptom: 'The container runtime is stopped',
-    cure: "Checks etcd's data, and starts the runtime.",
+    cure: 'Starts what is stopped.',
     injure: `systemctl stop containerd; ${killAll}`,
     named: /containerd on cp1 is stopped/,
   },
@@ -119,7 +119,7 @@ export const mishaps = {
   kubeletFlagRemoved: {
     symptom: 'The kubelet has a flag that its version no longer knows',
     error: 'failed to parse kubelet flag: unknown flag',
-    cure: 'Quotes the error. Puts back the version that last worked, unless the kubelet was upgraded since.',
+    cure: putsBack,
     injure: `${edit(kubeletFlags, 's|="|&--network-plugin=cni |')}; ${rebootKubelet}`,
     named: /the kubelet on cp1 keeps exiting[^]*unknown flag: --network-plugin/,
     change: /\+ --network-plugin=cni/,
@@ -132,7 +132,7 @@ export const mishaps = {
   swap: {
     symptom: 'Swap is on again after a reboot',
     error: 'running with swap on is not supported',
-    cure: 'Tells you to turn swap off.',
+    cure: tellsYou,
     injure: `${edit(kubeletConfig, '/failSwapOn/d')}; rm -rf /var/lib/kubectl-etcd/working/kubelet
       { cat /proc/swaps; echo '/swap file 1024 0 -2'; } > /run/swaps; mount --bind /run/swaps /proc/swaps; ${rebootKubelet}`,
     named: /swap is on/,
@@ -142,7 +142,7 @@ export const mishaps = {
   admissionPlugin: {
     symptom: 'The API server was given an admission plugin that does not exist, after a backup of its manifest',
     error: 'enable-admission-plugins plugin "PodSecurityPolicy" is unknown',
-    cure: 'Puts back the version that last worked, or else the backup.',
+    cure: putsBack,
     injure: `cp ${apiServer} /root/kube-apiserver.yaml.bak; ${edit(apiServer, 's|NodeRestriction|&,PodSecurityPolicy|')}; ${killApiServer}`,
     named: /"PodSecurityPolicy" is unknown[^]*\+ --enable-admission-plugins/,
   },
@@ -150,7 +150,7 @@ export const mishaps = {
   certificateDeleted: {
     symptom: "The API server's certificate is gone",
     error: 'apiserver.crt: no such file or directory',
-    cure: 'Puts back the saved copy, unless its key has changed.',
+    cure: putsBack,
     injure: `mv /etc/kubernetes/pki/apiserver.crt /root/; ${killApiServer}`,
     // Without a saved copy, the finding is about the certificate.
     named: /apiserver.crt (?:\(--tls-cert-file\) does not exist|is missing\n[^]*as a result, no API server works)/,
@@ -161,7 +161,7 @@ export const mishaps = {
   portTaken: {
     symptom: "Another program listens on the API server's port",
     error: 'listen tcp 0.0.0.0:6443: bind: address already in use',
-    cure: 'Names the program. Once you have stopped it, restarts the API server.',
+    cure: tellsYou,
     injure: `systemctl stop kubelet; ${killApiServer}; sleep 1
       systemd-run --quiet --collect --unit=squatter perl -MIO::Socket::INET -e 'for (IO::Socket::INET->new(LocalPort => 6443, Listen => 9, ReuseAddr => 1)) { 1 while $_->accept }'
       systemctl start kubelet`,
@@ -171,7 +171,7 @@ export const mishaps = {
   etcdPort: {
     symptom: "The API server's --etcd-servers has a wrong port",
     error: 'Error creating leases: error creating storage factory: context deadline exceeded',
-    cure: `Names both addresses. ${putsBack}`,
+    cure: putsBack,
     injure: `${edit(apiServer, 's|127.0.0.1:2379|127.0.0.1:2397|')}; ${killApiServer}`,
     named: /--etcd-servers is \S+:2397, but etcd listens at \S+:2379/,
     change: /\+ --etcd-servers=\S+:2397/,
@@ -179,14 +179,14 @@ export const mishaps = {
   },
   firewall: {
     symptom: "A firewall rule rejects the API server's port",
-    cure: 'Tells you to remove the rule.',
+    cure: tellsYou,
     injure: 'iptables -I INPUT -p tcp --dport 6443 -j REJECT --reject-with tcp-reset',
     named: /a firewall blocks the port/,
     byHand: [/find the rule that blocks port 6443/, 'iptables -D INPUT 1'],
   },
   backupInFolder: {
     symptom: 'A backup with a wrong flag was left in the manifest folder',
-    cure: 'Tells you to move the backup, and leaves the manifest alone.',
+    cure: tellsYou,
     injure: `sed 's|^    - etcd$|&\\n    - --quota-backend-bytes=8GB|' ${etcd} > ${etcd}.bak; ${rebootKubelet}`,
     named: /etcd.yaml.bak defines the same pod differently/,
     byHand: [/mv \S+etcd.yaml.bak \/root\//, `mv ${etcd}.bak /root/; ${rebootKubelet}`],
@@ -203,7 +203,7 @@ export const mishaps = {
   },
   imageMissing: {
     symptom: "etcd's image is gone, and no registry can be reached",
-    cure: 'Names the image, and how to pull or import it.',
+    cure: tellsYou,
     injure: `image=$(awk '/image:/ { print $2 }' ${etcd}); ctr -n k8s.io images export /root/etcd.tar $image
       ${edit(etcd, 's|IfNotPresent|Never|')}; rm -rf /var/lib/kubectl-etcd/working/etcd; ctr -n k8s.io images rm $image; ${killAll}`,
     named: /the image \S+etcd\S+ is not on the node/,
@@ -213,7 +213,7 @@ export const mishaps = {
   encryption: {
     symptom: 'Encryption at rest was turned on with a key of the wrong length',
     error: 'secret is not of the expected length',
-    cure: 'Quotes the error and shows the change, but leaves the decision to you.',
+    cure: tellsYou,
     injure: `echo '{apiVersion: apiserver.config.k8s.io/v1, kind: EncryptionConfiguration, resources: [{resources: [secrets], providers: [{aescbc: {keys: [{name: one, secret: c2hvcnQ=}]}}]}]}' | sed '1i ---' > /etc/kubernetes/pki/enc.yaml
       ${addFlag('kube-apiserver', '--encryption-provider-config=/etc/kubernetes/pki/enc.yaml')}; ${killApiServer}`,
     named: /secret is not of the expected length/,
@@ -235,22 +235,18 @@ export const mishaps = {
 
 /** Each gets a lab of its own in test/e2e/control-plane-nodes.test.ts. */
 export const clusterMishaps = {
-  allApiServers: {
+  allApiServers: { members: 3, symptom: 'The same bad edit was made to every API server', cure: putsBack },
+  twoKubelets: {
     members: 3,
-    symptom: 'The same bad edit was made to every API server',
-    cure: 'Puts back the version that last worked, node by node.',
+    symptom: 'Two of three kubelets are stopped, and quorum is lost',
+    cure: 'Starts what is stopped.',
   },
-  twoKubelets: { members: 3, symptom: 'Two of three kubelets are stopped, and quorum is lost', cure: 'Starts them.' },
   nodeReset: {
     members: 3,
     symptom: '`kubeadm reset` ran on the wrong node, which your kubeconfig names',
-    cure: 'Prints the command that points kubectl at another node, and the one that joins the node again.',
+    cure: tellsYou,
   },
-  renamed: {
-    members: 1,
-    symptom: 'A node has a new host name',
-    cure: 'Tells you to restore the name, and restarts nothing.',
-  },
+  renamed: { members: 1, symptom: 'A node has a new host name', cure: tellsYou },
   // Like openshift-metal3/dev-scripts#656.
   loadBalancer: {
     members: 1,

@@ -1,6 +1,9 @@
 /** An entry of the catalogue. docs/reference/disasters.md is generated from its texts. */
 import type { Scene } from './scene.ts';
 
+/** The cure of a disaster that `doctor --fix` leaves to the user. */
+export const tellsYou = 'Tells you what to do.';
+
 export type Described = Pick<Disaster, 'symptom' | 'error' | 'cure' | 'lost' | 'lostByHand'>;
 
 export type Course = Pick<Disaster, 'lost' | 'person' | 'advised' | 'byHand' | 'runs' | 'dead'>;
@@ -12,7 +15,7 @@ export interface Disaster {
   readonly error?: string;
   /** The size of the cluster. */
   readonly members: 1 | 3;
-  /** What `doctor --fix` does, in one sentence. */
+  /** What `doctor --fix` does, in one short sentence. Its plan has the details. Equal cures share a row of the page. */
   readonly cure: string;
   /**
    * Describes the data loss. If set, `--fix --yes` must stop and announce the loss, and continue only with

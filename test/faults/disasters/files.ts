@@ -2,7 +2,7 @@
 import { copyFile, cp, rename, rm, stat, truncate } from 'node:fs/promises';
 import { readLastKnownMember, type LastKnownMember } from '../../../agent/data-guard/known-member.ts';
 import { until } from '../../lab/command.ts';
-import type { Disaster } from './disaster.ts';
+import { tellsYou, type Disaster } from './disaster.ts';
 import { firstLogFile, keyOf, prefix, type Scene } from './scene.ts';
 
 interface Damage extends Pick<Disaster, 'symptom' | 'error' | 'usual' | 'agentsMatter'> {
@@ -99,7 +99,7 @@ const damages: readonly Damage[] = [
 const ofOne = damages.map(({ apply, ...texts }): Disaster => ({
   ...texts,
   members: 3,
-  cure: 'Copies the data from the other members (`member rejoin`).',
+  cure: 'Runs `member rejoin`.',
   injure: async (scene) => {
     await apply(scene, 'n3');
     // n3 may have been the leader.
@@ -110,11 +110,11 @@ const ofOne = damages.map(({ apply, ...texts }): Disaster => ({
 
 const ofOnly = damages.flatMap(({ symptom, apply, alone }): Disaster[] => {
   if (alone === undefined) return [];
-  const cure = 'Rebuilds the data from the remaining files (`salvage --restore`).';
+  const cure = 'Restores what `salvage` recovers.';
   return [{ ...alone, symptom, members: 1, cure, injure: (scene) => apply(scene, 'n1') }];
 });
 
-const recovers = 'Builds a new cluster from the intact member (`recover`), and rejoins the others.';
+const recovers = 'Runs `recover`.';
 const onlyTheirs = 'Writes that only the two damaged members had.';
 
 const ofTwo: readonly Disaster[] = [
@@ -131,7 +131,7 @@ const ofTwo: readonly Disaster[] = [
   {
     symptom: 'Two databases are damaged, and the intact member was behind',
     members: 3,
-    cure: 'Rebuilds the newest data from a damaged database and its log, and restores it (`salvage --exact --restore`).',
+    cure: 'Restores what `salvage` recovers.',
     runs: /salvage/,
     injure: async (scene) => {
       await scene.powerCut('n3');
@@ -165,7 +165,7 @@ const ofTwo: readonly Disaster[] = [
   {
     symptom: 'One member is damaged, and the other two are stopped',
     members: 3,
-    cure: 'Starts the two (`member start`), then rejoins the damaged one.',
+    cure: 'Runs `member start`, then `member rejoin`.',
     injure: async (scene) => {
       await scene.powerCut();
       await spoilLog(scene, 'n1');
@@ -191,7 +191,7 @@ export const oddData: readonly Disaster[] = [
   {
     symptom: 'A disk was reset to an earlier copy',
     members: 3,
-    cure: 'Notices that data is missing, and rejoins the member (`member rejoin`).',
+    cure: 'Runs `member rejoin`.',
     runs: /^Ran: kubectl etcd member rejoin n3\n$/,
     error: 'tocommit is out of range. Was the raft log corrupted, truncated, or lost?',
     afterwards: { person: /tocommit\(\d+\) is out of range/, advised: ['member', 'rejoin', 'n3'] },
@@ -214,7 +214,7 @@ export const oddData: readonly Disaster[] = [
   {
     symptom: 'A value has changed in one database, which still opens',
     members: 3,
-    cure: 'Compares the hashes, and rejoins the member that differs.',
+    cure: 'Runs `member rejoin`.',
     lost: "That member's version of the value. Hashes can't show which one is right.",
     injure: async (scene) => {
       await scene.powerCut('n3');
@@ -227,7 +227,7 @@ export const oddData: readonly Disaster[] = [
     symptom: 'A value has changed in one database, and etcd compares it with the others when it starts',
     error: 'found data inconsistency with peers',
     members: 3,
-    cure: 'Finds the corrupt value by comparing it with the log, and rejoins the member.',
+    cure: 'Runs `member rejoin`.',
     runs: /member rejoin n3/,
     injure: async (scene) => {
       await scene.powerCut('n3');
@@ -240,7 +240,7 @@ export const oddData: readonly Disaster[] = [
   {
     symptom: 'The API server cannot decode an object, so it cannot list its resource',
     members: 1,
-    cure: 'Tells you which object to remove with `del`.',
+    cure: tellsYou,
     lostByHand: 'That object. `del` saves its bytes to a file.',
     person: /cannot list configmaps/,
     advised: ['del', `${prefix}torn`],

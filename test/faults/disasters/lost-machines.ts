@@ -5,7 +5,7 @@ import { done } from '../../support/local/expect-code.ts';
 import type { Disaster } from './disaster.ts';
 import type { Scene } from './scene.ts';
 
-const restores = 'Restores the newest verified backup (`restore latest`).';
+const restores = 'Runs `restore latest`.';
 const sinceBackup = 'Everything written since that backup.';
 
 async function restoreOwnSnapshot(scene: Scene): Promise<void> {
@@ -18,7 +18,7 @@ export const lostMachines: readonly Disaster[] = [
     agentsMatter: true,
     members: 3,
     dead: ['n2', 'n3'],
-    cure: 'With `--dead`, builds a new cluster from the third (`recover`), and fences the two if they have agents.',
+    cure: 'With `--dead`, runs `recover`.',
     lost: 'Writes that only the two had.',
     injure: async (scene) => {
       for (const node of ['n2', 'n3']) await scene.cluster.powerOff(node);
@@ -27,7 +27,7 @@ export const lostMachines: readonly Disaster[] = [
   {
     symptom: 'Two machines that were declared dead come back with newer data',
     members: 3,
-    cure: 'Rejoins them.',
+    cure: 'Runs `member rejoin`.',
     lost: 'Writes that only the two had.',
     runs: /member rejoin n2 --allow-data-loss/,
     needsAgents: true,
@@ -75,7 +75,7 @@ export const lostMachines: readonly Disaster[] = [
     symptom: 'All data is gone, and no store has a backup',
     agentsMatter: true,
     members: 1,
-    cure: 'Asks you for a snapshot, says where other copies may be and how to start again, and never starts an empty etcd.',
+    cure: 'Asks you for a snapshot, and never starts an empty etcd.',
     lostByHand: 'Everything written since your snapshot. Without one, everything.',
     person: /kubectl etcd restore SNAPSHOT[^]*look for a copy[^]*only if there is no copy/,
     injure: (scene) => scene.cluster.loseData('n1'),

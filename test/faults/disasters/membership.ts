@@ -3,7 +3,7 @@ import { cp } from 'node:fs/promises';
 import { until } from '../../lab/command.ts';
 import { done } from '../../support/local/expect-code.ts';
 import { freePort } from '../../support/local/free-ports.ts';
-import type { Disaster } from './disaster.ts';
+import { tellsYou, type Disaster } from './disaster.ts';
 import type { Scene } from './scene.ts';
 
 /** Adds a member that never starts, as a failed join does. */
@@ -29,7 +29,7 @@ export const membership: readonly Disaster[] = [
     symptom: 'A failed join has left a learner behind',
     error: 'etcdserver: too many learner members in cluster',
     members: 1,
-    cure: 'Only prints the `member remove` command, because the join may still be running.',
+    cure: tellsYou,
     person: removalAdvice,
     byHand: removeUnstarted,
     injure: (scene) => addNobody(scene, '--learner'),
@@ -38,13 +38,13 @@ export const membership: readonly Disaster[] = [
     symptom: 'A failed join has added a second voter, and quorum is lost',
     error: 'etcdserver: no leader',
     members: 1,
-    cure: 'Makes the first member a cluster of one again (`recover`).',
+    cure: 'Runs `recover`.',
     injure: addNobody,
   },
   {
     symptom: 'A failed join has left a learner behind, and a member has lost its data',
     members: 3,
-    cure: 'Rejoins the member once you have removed the learner.',
+    cure: tellsYou,
     person: removalAdvice,
     byHand: removeUnstarted,
     injure: async (scene) => {
@@ -56,7 +56,7 @@ export const membership: readonly Disaster[] = [
   {
     symptom: 'The installer ran before the other members had rejoined, and quorum is lost again',
     members: 3,
-    cure: 'Removes the voter that the installer added (`recover`), and rejoins the others.',
+    cure: 'Runs `recover`.',
     needsAgents: true,
     injure: async (scene) => {
       const list = await scene.etcdctl('n1', ['member', 'list']);
@@ -73,7 +73,7 @@ export const membership: readonly Disaster[] = [
     agentsMatter: true,
     error: 'the member has been permanently removed from the cluster',
     members: 3,
-    cure: 'Only prints the `member add` command, because you may be retiring the node.',
+    cure: tellsYou,
     person: /n3 has no etcd member/,
     advised: ['member', 'add', 'n3'],
     injure: async (scene) => {
@@ -88,7 +88,7 @@ export const membership: readonly Disaster[] = [
     symptom: "A member was given a copy of another's data directory",
     agentsMatter: true,
     members: 3,
-    cure: 'Rejoins the member without starting it on the copied data.',
+    cure: 'Runs `member rejoin`.',
     runs: /^Ran: kubectl etcd member rejoin n3\n$/,
     injure: async (scene) => {
       const filter = (path: string) => !path.endsWith('.tmp');
@@ -102,7 +102,7 @@ export const membership: readonly Disaster[] = [
     agentsMatter: true,
     error: 'the member has been permanently removed from the cluster',
     members: 3,
-    cure: 'Explains why the others exit, and lets you choose whose data to keep.',
+    cure: 'Lets you choose whose data to keep.',
     lostByHand: 'Writes that exist only in the data that you give up.',
     person:
       /removed n1, n2, which exit as long as it runs[^]*only the data of n1, n2:\s+kubectl etcd recover --node n[12]\n/,
@@ -123,7 +123,7 @@ export const membership: readonly Disaster[] = [
   {
     symptom: 'A member restarted with a forgotten --force-new-cluster, and dropped the others',
     members: 3,
-    cure: 'Has you remove the flag, and then rejoin the others to the member with the newest data.',
+    cure: tellsYou,
     lostByHand: 'Writes that the others accepted while that member was restarting.',
     person: /1 critical[^]*n1 still has --force-new-cluster, and its etcd has dropped n2, n3[^]*on n1: remove --force/,
     byHand: async (scene) => {
@@ -151,7 +151,7 @@ export const membership: readonly Disaster[] = [
     agentsMatter: true,
     error: 'request cluster ID mismatch',
     members: 3,
-    cure: 'Rejoins it (`member rejoin`).',
+    cure: 'Runs `member rejoin`.',
     injure: async (scene) => {
       await scene.cluster.killAgent('n3');
       await scene.cluster.loseData('n3');
@@ -166,7 +166,7 @@ export const membership: readonly Disaster[] = [
   {
     symptom: 'A rejoin was interrupted',
     members: 3,
-    cure: 'Finishes it (`operation resume`).',
+    cure: 'Runs `operation resume`.',
     needsAgents: true,
     injure: async (scene) => {
       await scene.cluster.loseData('n3');
@@ -186,7 +186,7 @@ export const membership: readonly Disaster[] = [
   {
     symptom: 'A member would start an empty cluster if it lost its data',
     members: 3,
-    cure: 'Prints the command that prevents it (`config set initial-cluster-state=existing`), and restarts nothing.',
+    cure: tellsYou,
     runs: /^$/,
     injure: (scene) =>
       scene.configure('n3', (command) =>

@@ -11,26 +11,22 @@ export const onLab = {
   offFor14Months: {
     symptom: 'The cluster was off for 14 months, and every certificate has expired, including your access file',
     error,
-    cure: 'With `--ssh`, or on a node: renews the kubelets first, then the control plane, then the workers in `--ssh`.',
+    cure: 'Runs `certs renew --all`.',
   },
   allButKubeletsExpired: {
     symptom: "The certificates of etcd and the API server have expired, but not the kubelets'",
     error,
-    cure: 'Renews them on all nodes, with the kubeconfigs (`certs renew --all`).',
+    cure: 'Runs `certs renew --all`.',
   },
-  authoritiesExpired: {
-    symptom: 'All three CAs have expired',
-    error,
-    cure: 'Signs each CA again with the same key, renews the certificates, and prints a command for each worker.',
-  },
+  authoritiesExpired: { symptom: 'All three CAs have expired', error, cure: 'Runs `certs renew --all`.' },
   allMoved: {
     symptom: 'Every machine has a new address, including the workers',
     error: 'bind: cannot assign requested address',
-    cure: 'Runs `readdress` for the control plane and for the workers in `--ssh`.',
+    cure: 'Runs `readdress`.',
   },
   firstNodeMoved: {
     symptom: 'The control-plane node that the workers use has a new address',
     error: 'bind: cannot assign requested address',
-    cure: 'Runs `readdress`, and points kube-proxy and the workers in `--ssh` at the new address.',
+    cure: 'Runs `readdress`.',
   },
 } as const satisfies Record<string, Described>;

@@ -8,13 +8,9 @@ import { onLab } from './on-lab.ts';
 export const pageFile = join(import.meta.dirname, '../../../docs/reference/disasters.md');
 
 const introduction = `# Disasters, and what \`doctor --fix\` does about them
-    kubectl etcd doctor --fix
-
-Find your symptom or etcd's error below. Each symptom is [a test](tested.md) that breaks a real etcd cluster, and then runs
-[this command](doctor-checks.md#what---fix-does). Nothing is lost unless the row says so, and the command then asks first.
-
-The column "members" is the size of the cluster in the test. The size matters, because a lone member has no other member
-to copy data from.
+Find your symptom or error below. Each is [a test](tested.md) that breaks a real cluster with that many members, and
+then runs [\`doctor --fix\`](doctor-checks.md#what---fix-does). Nothing is lost unless the row says so, and the command then
+asks first.
 
 The command also works if you [never installed the agents](../guides/outage.md), with two limits. It doesn't know your
 backup stores, so run \`restore\` yourself if you need a backup from one. It also can't tell that a node's disk was reset
@@ -46,25 +42,23 @@ function nextToEtcd(): string {
 }
 
 interface Case {
-  /** The symptom, with etcd's error if it has one. */
   readonly symptom: string;
+  readonly error: string | undefined;
   readonly sizes: string;
   /** The repair, and what it loses. */
   readonly outcome: string;
 }
 
-/** Symptoms with the same outcome in clusters of the same size share a row. */
+/** Symptoms with the same outcome in clusters of the same size share a row, which quotes each error once. */
 function section(heading: string, cases: readonly Case[]): string {
-  const rows = [...Map.groupBy(cases, ({ sizes, outcome }) => `${sizes} | ${outcome}`)].map(
-    ([cells, same]) => `| ${same.map(({ symptom }) => symptom).join(' <br> ')} | ${cells} |\n`,
-  );
-  return `## ${heading}\n| symptom | members | what happens |\n|---|---|---|\n${rows.join('')}`;
+  const rows = [...Map.groupBy(cases, ({ sizes, outcome }) => `${sizes} | ${outcome}`)].map(([cells, same]) => {
+    const symptoms = same.map(({ symptom }) => `${symptom}.`);
+    const errors = new Set(same.flatMap(({ error }) => (error === undefined ? [] : `\`${error}\``)));
+    return `| ${[...symptoms, ...errors].join(' <br> ')} | ${cells} |\n`;
+  });
+  return `## ${heading}\n| symptoms, and their errors | members | what \`--fix\` does |\n|---|---|---|\n${rows.join('')}`;
 }
 
 function caseOf({ symptom, error, cure, lostByHand, lost = lostByHand }: Described, sizes: string): Case {
-  return {
-    symptom: error === undefined ? symptom : `${symptom}: \`${error}\``,
-    sizes,
-    outcome: lost === undefined ? cure : `${cure} **Lost:** ${lost}`,
-  };
+  return { symptom, error, sizes, outcome: lost === undefined ? cure : `${cure} **Lost:** ${lost}` };
 }

@@ -4,10 +4,10 @@ import { once } from 'node:events';
 import { chmod, readFile, symlink, writeFile } from 'node:fs/promises';
 import { createServer } from 'node:net';
 import { join } from 'node:path';
-import type { Disaster } from './disaster.ts';
+import { tellsYou, type Disaster } from './disaster.ts';
 import type { Scene } from './scene.ts';
 
-const starts = 'Checks the files, and starts etcd (`member start`).';
+const starts = 'Runs `member start`.';
 
 function onOneAndThree(disaster: Omit<Disaster, 'members'>): Disaster[] {
   return [
@@ -33,11 +33,7 @@ function asNobody(spoil: (data: string) => unknown): Disaster['injure'] {
 }
 
 const toRoot = (path: string) => execFileSync('chown', ['-R', '0:0', path]);
-const denied = {
-  error: 'permission denied',
-  needsRoot: true,
-  cure: "Fixes the files' owner and mode, and starts etcd (`member start`).",
-} as const;
+const denied = { error: 'permission denied', needsRoot: true, cure: 'Runs `member start`.' } as const;
 
 export const stoppedMembers: readonly Disaster[] = [
   ...onOneAndThree({ symptom: 'etcd was killed', cure: starts, injure: async (scene) => scene.powerCut('n1') }),
@@ -46,14 +42,14 @@ export const stoppedMembers: readonly Disaster[] = [
   ...onOneAndThree({
     symptom: 'etcd hangs',
     error: 'context deadline exceeded',
-    cure: 'Restarts etcd (`member start`).',
+    cure: 'Runs `member start`.',
     injure: (scene) => Promise.resolve(void scene.cluster.member('n1').etcd.kill('SIGSTOP')),
   }),
   {
     symptom: 'A stopped member still has --force-new-cluster',
     agentsMatter: true,
     members: 3,
-    cure: 'Removes the flag, and starts etcd (`member start`).',
+    cure: 'Runs `member start`.',
     injure: async (scene) => {
       await scene.powerCut('n3');
       await scene.configure('n3', (command) => [...command, '--force-new-cluster=true']);
@@ -82,14 +78,14 @@ export const stoppedMembers: readonly Disaster[] = [
     symptom: 'The whole data directory belongs to root',
     agentsMatter: true,
     members: 1,
-    cure: "Prints a `chown` command. You fill in etcd's user.",
+    cure: tellsYou,
     person: /chown -R USER/,
     injure: asNobody(toRoot),
   },
   ...onOneAndThree({
     symptom: "Another program has etcd's port",
     error: 'bind: address already in use',
-    cure: 'Tells you which process to stop.',
+    cure: tellsYou,
     person: /another process listens on port \d+: process \d+/,
     injure: async (scene) => {
       await scene.powerCut('n1');
@@ -103,7 +99,7 @@ export const stoppedMembers: readonly Disaster[] = [
     symptom: 'Another program has locked the database',
     error: 'db file is flocked by another process, or taking too long',
     members: 3,
-    cure: 'Tells you which process to stop.',
+    cure: tellsYou,
     person: /has locked .*member\/snap\/db/,
     injure: async (scene) => {
       await scene.powerCut('n1');
@@ -118,7 +114,7 @@ export const stoppedMembers: readonly Disaster[] = [
     error: 'no space left on device',
     needsRoot: true,
     members: 1,
-    cure: 'Names the files. Once you have moved them, starts etcd.',
+    cure: tellsYou,
     person: /\d+ files in \S+data take[^]*snapshot-\d+\.db[^]*do not delete the database/,
     injure: async (scene) => {
       await scene.powerCut();
@@ -136,7 +132,7 @@ export const stoppedMembers: readonly Disaster[] = [
     agentsMatter: true,
     error: 'flag provided but not defined',
     members: 1,
-    cure: 'Tells you which setting to correct, and where.',
+    cure: tellsYou,
     person: /not defined: -quota-backend-byte\b.*correct that setting in \S+etcd\.json/s,
     injure: async (scene) => {
       await scene.powerCut();
@@ -160,7 +156,7 @@ export const stoppedMembers: readonly Disaster[] = [
   {
     symptom: 'One machine is off',
     members: 3,
-    cure: 'Tells you to switch it on or replace it.',
+    cure: tellsYou,
     person: /switch n3 (back )?on/,
     injure: async (scene) => scene.cluster.powerOff('n3'),
   },

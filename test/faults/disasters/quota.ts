@@ -8,13 +8,7 @@ const flood = (scene: Scene) => scene.fill((count) => `${prefix}flood-${count}`)
 
 export const fullQuota: readonly Disaster[] = [
   ...([1, 3] as const).flatMap((members): Disaster[] => [
-    {
-      ...full,
-      symptom: 'History has filled the quota',
-      members,
-      cure: 'Compacts, defragments and clears the alarm (`defrag`).',
-      injure: fillWithHistory,
-    },
+    { ...full, symptom: 'History has filled the quota', members, cure: 'Runs `defrag`.', injure: fillWithHistory },
     {
       ...full,
       symptom: 'A flood of objects has filled the quota',

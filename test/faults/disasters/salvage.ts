@@ -1,6 +1,6 @@
 /** Disasters in which the only node loses power and there is no backup. */
 import { readdir, rm, writeFile } from 'node:fs/promises';
-import type { Disaster } from './disaster.ts';
+import { tellsYou, type Disaster } from './disaster.ts';
 import { firstLogFile, keyOf, type Scene } from './scene.ts';
 
 const afterPowerCut = (damage: (scene: Scene) => Promise<void>) => async (scene: Scene) => {
@@ -8,7 +8,7 @@ const afterPowerCut = (damage: (scene: Scene) => Promise<void>) => async (scene:
   await scene.powerCut();
   await damage(scene);
 };
-const cure = 'Rebuilds the data from the readable pages and the log.';
+const cure = 'Restores what `salvage` recovers.';
 
 export const salvaged: readonly Disaster[] = [
   {
@@ -72,7 +72,7 @@ export const salvaged: readonly Disaster[] = [
   {
     symptom: 'The only member is stopped, and a log file that it no longer needs was deleted',
     members: 1,
-    cure: 'Checks the files, and starts etcd (`member start`).',
+    cure: 'Runs `member start`.',
     runs: /^Ran: kubectl etcd member start n1\n$/,
     injure: async (scene) => {
       await scene.outgrowFirstLogFile();
@@ -84,7 +84,7 @@ export const salvaged: readonly Disaster[] = [
     symptom: 'The raft snapshots of the only member were deleted',
     error: 'wal: file not found',
     members: 1,
-    cure: 'Tells you to run `salvage --restore`.',
+    cure: tellsYou,
     person: /exits with an error about its data/,
     advised: ['salvage', '--restore'],
     injure: async (scene) => {

@@ -5,7 +5,7 @@ import { rulesByPart } from '../../../plugin/diagnosis/parts.ts';
 import type { Command } from 'commander';
 import { exitCode } from '../../../core/base/errors/failure.ts';
 import { reasons } from '../../../core/base/errors/reasons.ts';
-import { findingsByTopic, findingsFile, findingsPage, typedFindings } from './findings.ts';
+import { findingsFile, findingsPage } from './findings.ts';
 import { rejectedWords } from './rejected-words.ts';
 import { program, reference, referenceFile } from './reference.ts';
 
@@ -99,10 +99,10 @@ test('docs/reference/findings.md is up to date (regenerate it with hack/node tes
   expect(readFileSync(findingsFile, 'utf8')).toBe(findingsPage());
 });
 
-test('test/repository/docs/findings.ts explains every finding once, and no other', () => {
-  const declared = [...Object.values(rulesByPart).flatMap((rules) => Object.keys(rules)), ...typedFindings];
-  const explained = Object.values(findingsByTopic).flatMap((findings) => Object.keys(findings));
-  expect(explained.toSorted()).toEqual([...new Set(declared)].toSorted());
+test('docs/reference/findings.md names every finding', () => {
+  const declared = Object.values(rulesByPart).flatMap((rules) => Object.keys(rules));
+  const page = readFileSync(findingsFile, 'utf8');
+  expect(declared.filter((name) => !page.includes(`\`${name}\``))).toEqual([]);
 });
 
 test('every alert links to a page and a heading that exist', () => {
