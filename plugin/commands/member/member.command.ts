@@ -186,7 +186,7 @@ const remove = defineCommand({
   name: 'remove',
   summary: 'Remove a member for good',
   details:
-    'If its node answers, also stops etcd and the control plane there and moves the data aside. If not, make sure that it stays off. Refuses if the other members would have no quorum.',
+    'If its node answers, also stops etcd there and moves the data aside. The control plane there stops too, unless its API server lists other members. If the node does not answer, make sure that it stays off. Refuses if the other members would have no quorum.',
   arguments: { '<node|id>': { text: 'Node, or ID of a member as shown by "member list"', field: 'member' } },
   connect: 'operation',
   flags: memberFlags,
