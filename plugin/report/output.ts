@@ -1,9 +1,9 @@
 /** The output formats of `-o`. */
-import { Document, visit } from 'yaml';
 import { wrongUsageFailure } from '../../core/base/errors/failure.ts';
-import { escapeForYaml, stringifyLosslessJson } from '../../core/data/kubernetes/exact-json.ts';
+import { stringifyLosslessJson } from '../../core/data/kubernetes/exact-json.ts';
 import type { Terminal } from './terminal.ts';
-import { escapeInvisible, hasInvisibleCharacters } from './text.ts';
+import { escapeInvisible } from './text.ts';
+import { yamlText } from './yaml-text.ts';
 
 const outputFormats = ['wide', 'json', 'yaml', 'name'] as const;
 /** `table` is the default. */
@@ -34,18 +34,10 @@ export function parseOutputFormat(
 
 /**
  * Formats a value as JSON (indented by two spaces) or YAML, ending in a newline. Fields keep their insertion order,
- * which is the documented one, and undefined fields are omitted. In YAML, strings are quoted if a YAML 1.1 parser (such
- * as kubectl's or Python's) would read them as a number, time or boolean: a member ID can be `5e10`.
+ * which is the documented one, and undefined fields are omitted.
  */
 export function formatValue(value: object, format: 'json' | 'yaml'): string {
-  if (format === 'json') return `${jsonText(value, 2)}\n`;
-  const document = new Document(value, { aliasDuplicateObjects: false, compat: 'yaml-1.1' });
-  visit(document, {
-    Scalar: (_key, scalar) => {
-      if (typeof scalar.value === 'string' && needsQuotes(scalar.value)) scalar.type = 'QUOTE_DOUBLE';
-    },
-  });
-  return escapeForYaml(escapeInvisible(document.toString({ lineWidth: 0, doubleQuotedAsJSON: true })));
+  return format === 'json' ? `${jsonText(value, 2)}\n` : yamlText(value);
 }
 
 /**
@@ -54,16 +46,6 @@ export function formatValue(value: object, format: 'json' | 'yaml'): string {
  */
 export function printResult(terminal: Terminal, result: object, format: 'json' | 'yaml'): void {
   terminal.printAtEnd(() => formatValue({ ...result, ...terminal.resultFields }, format));
-}
-
-/**
- * Whether a YAML string needs double quotes. Control characters can be escaped only in double quotes. Block scalars
- * lose whitespace-only text, and kubectl reads a leading tab as indentation. An unquoted `<<` key would merge its value
- * into the map.
- */
-function needsQuotes(text: string): boolean {
-  const isNumberInGo = /^[-+]?0[box][-+]?[\da-f]+$/i.test(text.replaceAll('_', ''));
-  return isNumberInGo || hasInvisibleCharacters(text) || escapeForYaml(text) !== text || /^\s+$|^\s*\t|^<<$/.test(text);
 }
 
 /** Formats a value as JSON, on one line unless `indent` is given. */

@@ -23,7 +23,7 @@ export async function* streamFormattedRows<Row extends object>(
   let table: StreamingTable<Row> | undefined;
   let separator = '[\n';
   for await (const batch of inBatches(rows)) {
-    if (format === 'yaml') yield batch.map(formatYamlRow).join('');
+    if (format === 'yaml') yield formatValue(batch, 'yaml');
     else if (format === 'name') yield batch.map((row) => `${name(row)}\n`).join('');
     else if (format === 'json') {
       yield separator + jsonText(batch, 2).slice('[\n'.length, -'\n]'.length);
@@ -45,25 +45,4 @@ async function* inBatches<Row>(rows: AsyncIterable<Row>): AsyncGenerator<Row[], 
     batch = [];
   }
   if (batch.length > 0) yield batch;
-}
-
-/** Matches strings that no YAML parser could read as another type. */
-const plainTextPattern = /^[a-z][a-z0-9]{3,}(?:[-./][a-z0-9]+)*$/;
-const yamlKeywords = new Set(['true', 'false', 'null']);
-const timePattern = /^\d{4}-\d\d-\d\dT[\d:]+Z$/;
-
-/**
- * A fast path for `formatValue([row], 'yaml')`, which is a hundred times slower. Most rows hold only names, numbers and
- * times.
- */
-function formatYamlRow(row: object): string {
-  const lines: string[] = [];
-  for (const [name, value] of Object.entries(row) as [string, unknown][]) {
-    if (value === undefined) continue;
-    const isText = typeof value === 'string' && plainTextPattern.test(value) && !yamlKeywords.has(value);
-    if (isText || typeof value === 'number') lines.push(`${name}: ${value}\n`);
-    else if (typeof value === 'string' && timePattern.test(value)) lines.push(`${name}: "${value}"\n`);
-    else return formatValue([row], 'yaml');
-  }
-  return lines.length === 0 ? formatValue([row], 'yaml') : `- ${lines.join('  ')}`;
 }

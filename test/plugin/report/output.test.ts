@@ -60,6 +60,51 @@ test.each(['json', 'yaml'] as const)('escapes control characters in %s without l
   );
 });
 
+test.each([
+  [
+    'numbers',
+    ['0', '1', '59', '_', '.', 'e', '+', '-', ':', 'x', 'o', 'b', 'f', 'inf', '2026-01-02', 'T', ' ', '3:04:05'],
+  ],
+  ['syntax', [' ', '\n', '\t', 'a', '#', ':', '-', '?', '"', "'", '\\', '---', '...', '|', '*', '~', 'No', '\u00a0']],
+])('YAML keeps keys and values that look like %s', (_name, units) => {
+  const text = fc.string({ unit: fc.constantFrom(...units), maxLength: 6 });
+  fc.assert(
+    fc.property(text, (given) => {
+      const object = { [given]: given, list: [given, [{ [given]: [given] }]] };
+      const written = formatValue(object, 'yaml');
+      for (const version of ['1.1', '1.2'] as const) expect(parse(written, { version })).toEqual(object);
+    }),
+    { numRuns: 200 },
+  );
+});
+
+test.each<[unknown, string]>([
+  ['10.0.0.1', ' 10.0.0.1'],
+  ['--port=80', ' --port=80'],
+  ['--', ' --'],
+  ['8080:8080', ' 8080:8080'],
+  ['100m', ' 100m'],
+  ['', ' ""'],
+  ['1e3', ' "1e3"'],
+  ['=', ' "="'],
+  ['2026-01-02', ' "2026-01-02"'],
+  ['{"a":1}', ` '{"a":1}'`],
+  ['one\n\ntwo', ' |-\n  one\n\n  two'],
+  ['one\n', ' |\n  one'],
+  [' one\n\n', ' |2+\n   one\n'],
+  [2n ** 63n - 1n, ' 9223372036854775807'],
+  [new Date(0), ' "1970-01-01T00:00:00.000Z"'],
+  [{ left: undefined }, ' {}'],
+  [[[], [undefined, 1.5]], '\n  - []\n  - - null\n    - 1.5'],
+])('writes %p in YAML as %j', (given, written) => {
+  expect(formatValue({ a: given }, 'yaml')).toBe(`a:${written}\n`);
+});
+
+test('writes a key that is too long for YAML to have its value on the same line', () => {
+  const object = { items: [{ ['k'.repeat(2_000)]: { a: 1 }, ['l'.repeat(2_000)]: 'one\ntwo' }] };
+  expect(parse(formatValue(object, 'yaml'))).toEqual(object);
+});
+
 test('repeats a shared value instead of using a YAML anchor', () => {
   const twice = { pod: 'x' };
   expect(formatValue({ a: twice, b: twice }, 'yaml')).toBe('a:\n  pod: x\nb:\n  pod: x\n');
