@@ -58,9 +58,9 @@ export class WireReader {
 
   field(): Field {
     const start = this.#offset;
-    const tag = this.varint();
-    const number = Number(tag >> 3n);
-    const kind = Number(tag & 7n);
+    const tag = Number(this.#numberOrBigint());
+    const number = Math.floor(tag / 8);
+    const kind = tag & 7;
     if (number === 0 || number > 0x1fff_ffff) throw new InvalidProtobufError(start, `field number ${number}`);
     switch (kind) {
       case wireType.varint:
@@ -70,20 +70,25 @@ export class WireReader {
       case wireType.fixed32:
         return { number, wire: kind, value: readLittleEndian(this.#take(4)), bytes: emptyBytes };
       case wireType.bytes:
-        return { number, wire: kind, value: 0n, bytes: this.#take(Number(this.varint())) };
+        return { number, wire: kind, value: 0n, bytes: this.#take(Number(this.#numberOrBigint())) };
       default:
         throw new InvalidProtobufError(start, `wire type ${kind}`);
     }
   }
 
   varint(): bigint {
+    return BigInt(this.#numberOrBigint());
+  }
+
+  /** Reads a varint. Tags and lengths are most of a message's varints, and bigints would only slow them down. */
+  #numberOrBigint(): number | bigint {
     const start = this.#offset;
     let lowBits = 0;
     // Fast path: almost every varint fits in 28 bits, which needs no bigint arithmetic.
     for (let shift = 0; shift < 28; shift += 7) {
       const byte = this.#readByte(start);
       lowBits |= (byte & 0x7f) << shift;
-      if (byte < 0x80) return BigInt(lowBits);
+      if (byte < 0x80) return lowBits;
     }
     let value = BigInt(lowBits);
     for (let shift = 28n; shift < 70n; shift += 7n) {

@@ -1,4 +1,4 @@
-import { InvalidProtobufError, readFields, wireType, type Field } from '../../base/encoding/protobuf.ts';
+import { InvalidProtobufError, readFields, WireReader, wireType, type Field } from '../../base/encoding/protobuf.ts';
 import { toNumberIfSafe, type Json, parseLosslessJson } from './exact-json.ts';
 import { findMessageDescriptor, type ProtoFieldDescriptor, type ProtoMessageDescriptor } from './schema.ts';
 
@@ -19,10 +19,12 @@ export interface DecodedMessage {
 
 /** Decodes a message into Kubernetes' JSON form. @throws {InvalidProtobufError} */
 export function decodeMessage(bytes: Uint8Array, type: string): DecodedMessage {
+  // Every field is a slice, and slices of a Buffer cost more than those of a plain array.
+  const plainBytes = new Uint8Array(bytes.buffer, bytes.byteOffset, bytes.length);
   const unknownPaths: string[] = [];
   const damagedPaths: string[] = [];
   return {
-    content: decode(bytes, { type, path: '', unknown: unknownPaths, damaged: damagedPaths, depth: 0 }),
+    content: decode(plainBytes, { type, path: '', unknown: unknownPaths, damaged: damagedPaths, depth: 0 }),
     unknown: unknownPaths,
     damaged: damagedPaths,
   };
@@ -38,18 +40,13 @@ interface DecodeContext {
 
 type JsonObject = Record<string, Json>;
 
-/** An object without a prototype, because a label may be called `__proto__`. */
-function emptyObject(): JsonObject {
-  return Object.create(null) as JsonObject;
-}
-
 function decode(bytes: Uint8Array, context: DecodeContext): Json {
   if (context.depth > maxDepth) throw new InvalidProtobufError(0, `nested deeper than ${maxDepth}`);
   const customDecoder = wellKnownDecoders[context.type];
   if (customDecoder !== undefined) return customDecoder(bytes);
   const messageDescriptor = findMessageDescriptor(context.type);
-  const object = emptyObject();
-  for (const field of mergeSplitMessages([...readFields(bytes)], messageDescriptor)) {
+  const object: JsonObject = {};
+  for (const field of readMergedFields(bytes, messageDescriptor)) {
     const descriptor = messageDescriptor?.fields.get(field.number);
     const unknownCount = context.unknown.length;
     if (descriptor !== undefined && putField(object, field, descriptor, context)) continue;
@@ -63,37 +60,34 @@ function decode(bytes: Uint8Array, context: DecodeContext): Json {
   return values.length > 1 ? object : (values[0] ?? []);
 }
 
-/** Merges a message that is split over several fields by concatenating them, as protobuf specifies. */
-function mergeSplitMessages(fields: readonly Field[], messageDescriptor: ProtoMessageDescriptor | undefined): Field[] {
-  const mergedFields: Field[] = [];
-  const fragments = new Map<number, { readonly index: number; readonly contents: Uint8Array[] }>();
-  for (const field of fields) {
-    const descriptor = messageDescriptor?.fields.get(field.number);
-    const isMessage =
-      descriptor !== undefined && !descriptor.repeated && !descriptor.map && !(descriptor.type in scalarDecoders);
-    const earlierFragments = isMessage && field.wire === wireType.bytes ? fragments.get(field.number) : undefined;
-    earlierFragments?.contents.push(field.bytes);
-    if (earlierFragments !== undefined) continue;
-    if (isMessage && field.wire === wireType.bytes) {
-      fragments.set(field.number, { index: mergedFields.length, contents: [field.bytes] });
+/** Reads a message's fields. An inner message that is split over several fields is joined, as protobuf specifies. */
+function readMergedFields(message: Uint8Array, messageDescriptor: ProtoMessageDescriptor | undefined): Field[] {
+  const fields: Field[] = [];
+  const innerMessages: { readonly index: number; readonly first: Field; readonly contents: Uint8Array[] }[] = [];
+  for (const reader = new WireReader(message); !reader.atEnd();) {
+    const field = reader.field();
+    const descriptor = field.wire === wireType.bytes ? messageDescriptor?.fields.get(field.number) : undefined;
+    if (descriptor !== undefined && !descriptor.repeated && !descriptor.map && !(descriptor.type in scalarDecoders)) {
+      const earlier = innerMessages.find(({ first }) => first.number === field.number);
+      earlier?.contents.push(field.bytes);
+      if (earlier !== undefined) continue;
+      innerMessages.push({ index: fields.length, first: field, contents: [field.bytes] });
     }
-    mergedFields.push(field);
+    fields.push(field);
   }
-  for (const { index, contents } of fragments.values()) {
-    const firstField = mergedFields[index];
-    if (firstField !== undefined && contents.length > 1) {
-      mergedFields[index] = { ...firstField, bytes: Buffer.concat(contents) };
-    }
+  for (const { index, first, contents } of innerMessages) {
+    if (contents.length > 1) fields[index] = { ...first, bytes: Buffer.concat(contents) };
   }
-  return mergedFields;
+  return fields;
 }
 
 /** Stores a known field. @returns false if its bytes don't match its type in the table. */
 function putField(object: JsonObject, field: Field, descriptor: ProtoFieldDescriptor, context: DecodeContext): boolean {
   const fieldContext = {
-    ...context,
     type: descriptor.type,
     path: descriptor.inline ? context.path : `${context.path}.${descriptor.name}`,
+    unknown: context.unknown,
+    damaged: context.damaged,
     depth: context.depth + 1,
   };
   try {
@@ -134,7 +128,8 @@ function appendRepeatedField(
 
 function getOrCreateObject(object: JsonObject, name: string): JsonObject | undefined {
   const existing: Json | undefined = object[name];
-  if (existing === undefined) return (object[name] = emptyObject());
+  // A map has no prototype, because a label may be called `__proto__`.
+  if (existing === undefined) return (object[name] = Object.create(null) as JsonObject);
   return isObject(existing) ? existing : undefined;
 }
 
@@ -165,7 +160,7 @@ function decodeMapEntry(field: Field, fieldContext: DecodeContext): { readonly k
   let key = '';
   let value: Json | undefined;
   for (const part of readFields(field.bytes)) {
-    if (part.number === 1) key = Buffer.from(part.bytes).toString('utf8');
+    if (part.number === 1) key = decodeText(part.bytes);
     else if (part.number === 2 && value === undefined) {
       value = decodeFieldValue(part, { ...fieldContext, path: `${fieldContext.path}[${JSON.stringify(key)}]` });
     } else throw new InvalidProtobufError(0, 'a map entry with more than a key and a value');
@@ -176,7 +171,7 @@ function decodeMapEntry(field: Field, fieldContext: DecodeContext): { readonly k
 const scalarDecoders: Readonly<
   Record<string, { readonly wire: number; readonly read: (field: Field) => Json } | undefined>
 > = {
-  string: { wire: wireType.bytes, read: ({ bytes }) => Buffer.from(bytes).toString('utf8') },
+  string: { wire: wireType.bytes, read: ({ bytes }) => decodeText(bytes) },
   bytes: { wire: wireType.bytes, read: ({ bytes }) => Buffer.from(bytes).toString('base64') },
   bool: { wire: wireType.varint, read: ({ value }) => value !== 0n },
   int32: { wire: wireType.varint, read: ({ value }) => Number(BigInt.asIntN(32, value)) },
@@ -240,7 +235,8 @@ function readRawFields(message: Uint8Array): RawFields {
   return { numbers, bytes };
 }
 
-const decodeText = (bytes: Uint8Array | undefined) => Buffer.from(bytes ?? []).toString('utf8');
+const utf8 = new TextDecoder('utf-8', { ignoreBOM: true });
+const decodeText = (bytes: Uint8Array | undefined): string => utf8.decode(bytes);
 
 /**
  * Decoders for the types with a custom JSON form, keyed by their name in `protoMessageTable`.

@@ -19,6 +19,12 @@ export interface ProtoMessageDescriptor {
 }
 
 let definitions: ReadonlyMap<string, string> | undefined;
+const packageOfGroup = new Map(
+  apiGroupPackageTable.split('\n').map((line): [string, string] => {
+    const [group = '', name = ''] = line.split(' ');
+    return [group, name.replace(/^k8s\.io\.api\./, '.')];
+  }),
+);
 const descriptorCache = new Map<string, ProtoMessageDescriptor>();
 
 /**
@@ -55,9 +61,9 @@ function parseFieldDescriptor(line: string): [number, ProtoFieldDescriptor] {
 
 /** The message name of a built-in kind (`apps/v1`, `Deployment`); undefined if it isn't in the table. */
 export function protoMessageNameForKind(apiVersion: string, kind: string): string | undefined {
-  const [group, version] = apiVersion.includes('/') ? apiVersion.split('/', 2) : ['', apiVersion];
-  const line = apiGroupPackageTable.split('\n').find((row) => row.startsWith(`${group ?? ''} `));
-  if (line === undefined || version === undefined) return undefined;
-  const name = `${line.slice(line.indexOf(' ') + 1).replace(/^k8s\.io\.api\./, '.')}.${version}.${kind}`;
+  const [group = '', version] = apiVersion.includes('/') ? apiVersion.split('/', 2) : ['', apiVersion];
+  const packageName = packageOfGroup.get(group);
+  if (packageName === undefined || version === undefined) return undefined;
+  const name = `${packageName}.${version}.${kind}`;
   return findMessageDescriptor(name) === undefined ? undefined : name;
 }
