@@ -36,9 +36,12 @@ export class KeyHistoryTimeline {
   /** The ranges of revisions that the sources cover. */
   readonly #coveredRanges: Record<'all' | 'without logs', readonly RevisionRange[]> = { all: [], 'without logs': [] };
   #sortedTickCount = 0;
+  /** Caches `#matchRangesToKeys` until the next source is added. */
+  #rangesByKey: ReadonlyMap<string, readonly KeyVersion[]> | undefined;
 
   add(source: HistorySource, changes: readonly Omit<KeyVersion, 'sources'>[]): void {
     this.sources.push(source);
+    this.#rangesByKey = undefined;
     this.#coveredRanges.all = mergeRange(this.#coveredRanges.all, source.span);
     if (source.kind !== 'log') {
       this.#coveredRanges['without logs'] = mergeRange(this.#coveredRanges['without logs'], source.span);
@@ -70,7 +73,7 @@ export class KeyHistoryTimeline {
   /** Oldest first. */
   versionsOf(key: string): KeyVersion[] {
     const keyVersions = [...(this.#versionsByKey.get(key)?.values() ?? [])];
-    const rangeDeletions = this.ranges.filter((range) => isInRange(key, { key: range.key, end: range.end ?? '' }));
+    const rangeDeletions = (this.#rangesByKey ??= this.#matchRangesToKeys()).get(key) ?? [];
     const candidates = [...keyVersions, ...rangeDeletions.map((range) => ({ ...range, key }))]
       // Drop an estimated revision if a database or an increment covers it, since those have the exact revision.
       .filter(({ isEstimate, revision }) => isEstimate !== true || !this.covers(revision - 1, revision, 'without logs'))
@@ -86,6 +89,23 @@ export class KeyHistoryTimeline {
       if (!isRedundantDeletion) versions.push(candidate);
     }
     return versions;
+  }
+
+  /** The range deletions that include each key. One `del --older-than` can leave a range for every few keys. */
+  #matchRangesToKeys(): Map<string, KeyVersion[]> {
+    const rangesByKey = new Map<string, KeyVersion[]>();
+    const keys = this.ranges.length === 0 ? [] : this.keys();
+    for (const range of this.ranges) {
+      const bounds = { key: range.key, end: range.end ?? '' };
+      const first = countLeading(keys, (key) => key < range.key);
+      const end = countLeading(keys, (key) => key < range.key || isInRange(key, bounds));
+      for (const key of keys.slice(first, end)) {
+        const ranges = rangesByKey.get(key) ?? [];
+        ranges.push(range);
+        rangesByKey.set(key, ranges);
+      }
+    }
+    return rangesByKey;
   }
 
   /**
@@ -156,15 +176,21 @@ export class KeyHistoryTimeline {
     // Ticks are only ever appended, so an unchanged length means that they are still sorted.
     if (this.#sortedTickCount !== this.ticks.length) this.ticks.sort((a, b) => a.revision - b.revision);
     this.#sortedTickCount = this.ticks.length;
-    let [low, high] = [0, this.ticks.length];
-    while (low < high) {
-      const middle = (low + high) >>> 1;
-      if ((this.ticks[middle]?.revision ?? 0) < revision) low = middle + 1;
-      else high = middle;
-    }
-    const beforeMs = this.ticks[low]?.timeMs ?? Infinity;
-    return { afterMs: Math.min(this.ticks[low - 1]?.timeMs ?? -Infinity, beforeMs), beforeMs };
+    const index = countLeading(this.ticks, (tick) => tick.revision < revision);
+    const beforeMs = this.ticks[index]?.timeMs ?? Infinity;
+    return { afterMs: Math.min(this.ticks[index - 1]?.timeMs ?? -Infinity, beforeMs), beforeMs };
   }
+}
+
+/** Counts the items that pass the test, by binary search. They must all come before those that fail it. */
+function countLeading<Item>(items: readonly Item[], passes: (item: Item) => boolean): number {
+  let [low, high] = [0, items.length];
+  while (low < high) {
+    const middle = (low + high) >>> 1;
+    if (passes(items[middle] as Item)) low = middle + 1;
+    else high = middle;
+  }
+  return low;
 }
 
 type RevisionRange = Pick<RevisionSpan, 'from' | 'to'>;
