@@ -71,7 +71,7 @@ async function* streamObjectList(
     reader.keysWithValues(prefixes),
   )) {
     const namespaceArgs = parsedKey.namespace === undefined ? [] : ['-n', parsedKey.namespace];
-    const rawCommand = reader.command('get', [parsedKey.resource, parsedKey.name, ...namespaceArgs, '-o', 'raw']);
+    const rawCommand = () => reader.command('get', [parsedKey.resource, parsedKey.name, ...namespaceArgs, '-o', 'raw']);
     const text = await formatStoredObject(key, { title: decodeKeyAsUtf8(key), rawCommand, format, flags, context });
     const indent = (spaces: string) => text.replaceAll(/\n(?=[^\n])/g, `\n${spaces}`);
     yield isJson ? `${prefix}    ${indent('    ').trimEnd()}` : `${prefix}- ${indent('  ')}`;

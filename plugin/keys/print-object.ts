@@ -18,14 +18,14 @@ export interface ObjectFlags extends ConnectionFlags {
 /**
  * Formats an object as kubectl does.
  * @param options.title the name as typed, such as `deployment/cart`.
- * @param options.rawCommand a command that prints the raw bytes.
+ * @param options.rawCommand builds a command that prints the raw bytes. Only a failure needs it.
  * @throws {Failure} `value-encrypted`, `value-undecodable`.
  */
 export async function formatStoredObject(
   key: KeyWithValue,
   options: {
     readonly title: string;
-    readonly rawCommand: Message;
+    readonly rawCommand: () => Message;
     readonly format: 'json' | 'yaml';
     readonly flags: ObjectFlags;
     readonly context: CommandContext;
@@ -39,7 +39,7 @@ export async function formatStoredObject(
       reason: 'value-encrypted',
       what: `${title} is encrypted at rest`,
       why: `it was encrypted by ${provider} ${version} with key ${JSON.stringify(keyName ?? 'unknown')} of the API server's encryption configuration, ${encryptedBytes} bytes`,
-      next: advise`to read the object, restore the snapshot to a cluster whose API server has that key; to print the bytes as stored: ${options.rawCommand}`,
+      next: advise`to read the object, restore the snapshot to a cluster whose API server has that key; to print the bytes as stored: ${options.rawCommand()}`,
     });
   }
   if (storedObject.form === 'other') {
@@ -47,7 +47,7 @@ export async function formatStoredObject(
       reason: 'value-undecodable',
       what: `cannot decode ${title}`,
       why: storedObject.why,
-      next: advise`to print the bytes as stored: ${options.rawCommand}`,
+      next: advise`to print the bytes as stored: ${options.rawCommand()}`,
     });
   }
   const { object, unknown: unknownFields } =

@@ -127,7 +127,7 @@ async function formatEntry(entry: KeyWithValue, { flags, context }: Options): Pr
   try {
     return await formatStoredObject(entry, {
       title: decodeKeyAsUtf8(entry),
-      rawCommand: advise`$ kubectl etcd get ${decodeKeyAsUtf8(entry)} -o raw`,
+      rawCommand: () => advise`$ kubectl etcd get ${decodeKeyAsUtf8(entry)} -o raw`,
       format,
       flags,
       context,

@@ -62,7 +62,7 @@ export async function runGet(
     ...(revision === undefined ? [] : ['--revision', revision]),
     ...(etcdPrefix === defaultPrefix ? [] : ['--etcd-prefix', etcdPrefix]),
   ];
-  const rawCommand = reader.command('get', [...args, '-o', 'raw']);
+  const rawCommand = () => reader.command('get', [...args, '-o', 'raw']);
   context.terminal.print(
     format === 'raw'
       ? entry.value
