@@ -7,6 +7,7 @@ import { fillEtcd } from './fill.ts';
 import { measureIdle } from './idle.ts';
 import { installAgents, onFreshLab, typed } from './lab-bench.ts';
 import { measureLargeCluster } from './large-cluster.ts';
+import { measureLists } from './lists.ts';
 import { openLocalBench } from './local-bench.ts';
 import { measureRecover } from './recover.ts';
 import { measureRescue } from './rescue.ts';
@@ -16,7 +17,7 @@ import { measureScale } from './scale.ts';
 import { measureSnapshotRead } from './snapshot-read.ts';
 
 /** In the order of the page. */
-export const parts: readonly string[] = 'restore rescue recover backup read everyday idle large scale'.split(' ');
+export const parts: readonly string[] = 'restore rescue recover backup read lists everyday idle large scale'.split(' ');
 
 /**
  * @param builds each opens an empty working directory for one build of the product, and deletes it on disposal. A part
@@ -68,6 +69,7 @@ export async function measureParts(
     await measure('backup', measureBackup, local);
     await measure('read', measureSnapshotRead, local);
   });
+  await alone('lists', measureLists);
   await alone('large', measureLargeCluster);
   await alone('scale', measureScale);
 }
