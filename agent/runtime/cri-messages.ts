@@ -2,7 +2,7 @@
 import * as v from 'valibot';
 import {
   boolField,
-  loadProtoDefinitions,
+  defineProtoPackage,
   int64Field,
   repeatedField,
   messageField,
@@ -23,7 +23,7 @@ export function criServiceName(name: 'RuntimeService' | 'ImageService', version:
   return `runtime.${version}.${name}`;
 }
 
-const definitions = {
+export const criDefinitions = {
   ContainerState: { values: { CONTAINER_CREATED: 0, CONTAINER_RUNNING: 1, CONTAINER_EXITED: 2, CONTAINER_UNKNOWN: 3 } },
   PodSandboxState: { values: { SANDBOX_READY: 0, SANDBOX_NOTREADY: 1 } },
   VersionRequest: { fields: {} },
@@ -84,9 +84,7 @@ const definitions = {
   ),
 };
 
-export const criProtoDefinitions = loadProtoDefinitions({
-  runtime: { nested: Object.fromEntries(criVersions.map((version) => [version, { nested: definitions }])) },
-});
+export const criProtoDefinitions = defineProtoPackage(criDefinitions);
 
 /**
  * Nanoseconds since 1970 as a string; zero if unset. Docker's runtimes, and sometimes containerd, send Go's zero time

@@ -6,8 +6,7 @@ import { readFileSync } from 'node:fs';
 import { createServer, type ServerHttp2Stream } from 'node:http2';
 import type { AddressInfo } from 'node:net';
 import { buffer } from 'node:stream/consumers';
-import { loadSync } from '@grpc/proto-loader';
-import { findMethod } from '../../core/cluster/grpc/definitions.ts';
+import { loadSync, type ServiceDefinition } from '@grpc/proto-loader';
 import { checkout } from '../lab/where.ts';
 import { listenLocally } from '../support/local/listen-locally.ts';
 
@@ -107,7 +106,9 @@ export class Etcd {
     const [, service = '', method = ''] = path.split('/');
     const headers = { ':status': 200, 'content-type': 'application/grpc' };
     try {
-      const { requestDeserialize, responseSerialize } = findMethod(definitions, service, method);
+      const definition = (definitions[service] as ServiceDefinition | undefined)?.[method];
+      if (definition === undefined) throw new Error(`etcd has no method ${path}`);
+      const { requestDeserialize, responseSerialize } = definition;
       const body = await buffer(stream.iterator({ destroyOnReturn: false }));
       const request = requestDeserialize(body.subarray(5)) as Request;
       const member = this.members[index];

@@ -8,7 +8,7 @@ import {
   bytesField,
   defineService,
   int64Field,
-  loadProtoDefinitions,
+  defineProtoPackage,
   messageField,
   repeatedField,
   stringField,
@@ -80,15 +80,11 @@ const messages = {
   },
 };
 
-const definitions = loadProtoDefinitions({
-  etcdserverpb: {
-    nested: {
-      ...Object.fromEntries(Object.entries(messages).map(([name, fields]) => [name, { fields }])),
-      KV: defineService(['Range', 'Put', 'DeleteRange', 'Compact']),
-      Maintenance: defineService(['Alarm', 'HashKV']),
-      Watch: defineService(['Watch']),
-    },
-  },
+const definitions = defineProtoPackage({
+  ...Object.fromEntries(Object.entries(messages).map(([name, fields]) => [name, { fields }])),
+  KV: defineService(['Range', 'Put', 'DeleteRange', 'Compact']),
+  Maintenance: defineService(['Alarm', 'HashKV']),
+  Watch: defineService(['Watch']),
 });
 
 const integer = v.pipe(v.string(), v.regex(/^-?\d+$/), v.transform<string, bigint>(BigInt));

@@ -7,7 +7,7 @@ import { decode } from '../../base/protocol/decode.ts';
 import {
   boolField,
   bytesField,
-  loadProtoDefinitions,
+  defineProtoPackage,
   int64Field,
   repeatedField,
   messageField,
@@ -20,38 +20,34 @@ import type { KeyRange, MemberEndpoint } from './member-client.ts';
 const int32Field = (id: number) => ({ type: 'int32', id });
 
 /** The field numbers are those of rpc.proto (3.4 to 3.7). */
-const definitions = loadProtoDefinitions({
-  etcdserverpb: {
-    nested: {
-      RangeRequest: {
-        fields: {
-          from: bytesField(1),
-          end: bytesField(2),
-          keysOnly: boolField(8),
-          countOnly: boolField(9),
-          leastRevision: int64Field(10),
-        },
-      },
-      KeyValue: { fields: { key: bytesField(1) } },
-      RangeResponse: { fields: { kvs: repeatedField('KeyValue', 2), count: int32Field(4) } },
-      DeleteRangeRequest: { fields: { from: bytesField(1), end: bytesField(2) } },
-      DeleteRangeResponse: { fields: { deleted: int32Field(2) } },
-      Compare: {
-        fields: {
-          result: int32Field(1),
-          target: int32Field(2),
-          from: bytesField(3),
-          revision: int64Field(6),
-          end: bytesField(64),
-        },
-      },
-      RequestOp: { fields: { range: messageField('DeleteRangeRequest', 3) } },
-      ResponseOp: { fields: { range: messageField('DeleteRangeResponse', 3) } },
-      TxnRequest: { fields: { compare: repeatedField('Compare', 1), success: repeatedField('RequestOp', 2) } },
-      TxnResponse: { fields: { succeeded: boolField(2), responses: repeatedField('ResponseOp', 3) } },
-      KV: defineService(['Range', 'DeleteRange', 'Txn']),
+const definitions = defineProtoPackage({
+  RangeRequest: {
+    fields: {
+      from: bytesField(1),
+      end: bytesField(2),
+      keysOnly: boolField(8),
+      countOnly: boolField(9),
+      leastRevision: int64Field(10),
     },
   },
+  KeyValue: { fields: { key: bytesField(1) } },
+  RangeResponse: { fields: { kvs: repeatedField('KeyValue', 2), count: int32Field(4) } },
+  DeleteRangeRequest: { fields: { from: bytesField(1), end: bytesField(2) } },
+  DeleteRangeResponse: { fields: { deleted: int32Field(2) } },
+  Compare: {
+    fields: {
+      result: int32Field(1),
+      target: int32Field(2),
+      from: bytesField(3),
+      revision: int64Field(6),
+      end: bytesField(64),
+    },
+  },
+  RequestOp: { fields: { range: messageField('DeleteRangeRequest', 3) } },
+  ResponseOp: { fields: { range: messageField('DeleteRangeResponse', 3) } },
+  TxnRequest: { fields: { compare: repeatedField('Compare', 1), success: repeatedField('RequestOp', 2) } },
+  TxnResponse: { fields: { succeeded: boolField(2), responses: repeatedField('ResponseOp', 3) } },
+  KV: defineService(['Range', 'DeleteRange', 'Txn']),
 });
 /** Compare.LESS and Compare.MOD. */
 const modifiedBeforeCondition = { result: 2, target: 2 };

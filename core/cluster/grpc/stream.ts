@@ -1,8 +1,7 @@
 import type { ClientHttp2Session } from 'node:http2';
-import type { PackageDefinition } from '@grpc/proto-loader';
 import { messageOf } from '../../base/errors/failure.ts';
 import { noAnswerError } from '../../base/protocol/no-answer.ts';
-import { findMethod } from './definitions.ts';
+import type { ProtoDefinitions } from './definitions.ts';
 import { beginCall, connectForStream, GrpcError, grpcStatus, waitForCallStatus, type GrpcTarget } from './session.ts';
 
 const windowBytes = 1024 * 1024;
@@ -22,21 +21,21 @@ interface StreamCall {
  * aborts. @throws {GrpcError}
  */
 export async function* streamReplies(
-  target: GrpcTarget & { readonly definitions: PackageDefinition },
+  target: GrpcTarget & { readonly definitions: ProtoDefinitions },
   { service, method, headers: callHeaders, signal }: StreamCall,
   request: object,
 ): AsyncGenerator<unknown, void, undefined> {
-  const { path, requestSerialize, responseDeserialize } = findMethod(target.definitions, service, method);
+  const { path, encodeRequest, decodeReply } = target.definitions(service, method);
   const { session, headers } = await connectForStream(target, windowBytes);
   const close = () => session.destroy();
   signal.addEventListener('abort', close);
   try {
     signal.throwIfAborted();
     using _pings = closeWhenSilent(session);
-    const stream = beginCall(session, path, requestSerialize(request), { ...headers, ...callHeaders }, 'stays-open');
+    const stream = beginCall(session, path, encodeRequest(request), { ...headers, ...callHeaders }, 'stays-open');
     // Cannot reject unobserved: this promise never rejects.
     const pendingStatus = waitForCallStatus(stream);
-    for await (const message of splitMessages(stream)) yield responseDeserialize(message);
+    for await (const message of splitMessages(stream)) yield decodeReply(message);
     throw (await pendingStatus) ?? new Error('the server ended the call');
   } catch (error) {
     if (signal.aborted) return;

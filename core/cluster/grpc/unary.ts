@@ -1,8 +1,7 @@
 import type { ClientHttp2Session, ClientHttp2Stream } from 'node:http2';
-import type { PackageDefinition } from '@grpc/proto-loader';
 import { messageOf } from '../../base/errors/failure.ts';
 import { noAnswerError } from '../../base/protocol/no-answer.ts';
-import { findMethod } from './definitions.ts';
+import type { ProtoDefinitions } from './definitions.ts';
 import { beginCall, GrpcError, grpcStatus, waitForCallStatus, type GrpcTarget, openSession } from './session.ts';
 
 const windowBytes = 256 * 1024;
@@ -13,11 +12,11 @@ const envelopeBytes = 5;
 /** Unary calls to one endpoint: a deadline for each call, and no retries. Reconnects with the next call after the connection was lost. */
 export class UnaryGrpcClient implements Disposable {
   readonly #target: GrpcTarget;
-  readonly #definitions: PackageDefinition;
+  readonly #definitions: ProtoDefinitions;
   readonly #maxReplyBytes: number;
   #sessionHandle: ReturnType<typeof acquireSession> | undefined;
 
-  constructor(options: GrpcTarget & { readonly definitions: PackageDefinition; readonly maxReplyBytes?: number }) {
+  constructor(options: GrpcTarget & { readonly definitions: ProtoDefinitions; readonly maxReplyBytes?: number }) {
     this.#target = options;
     this.#definitions = options.definitions;
     this.#maxReplyBytes = options.maxReplyBytes ?? defaultMaxReplyBytes;
@@ -25,10 +24,10 @@ export class UnaryGrpcClient implements Disposable {
 
   /** Calls once, and waits at most `timeoutMs`. @returns the undecoded reply. @throws {GrpcError}. */
   async call(service: string, method: string, request: object, timeoutMs: number): Promise<unknown> {
-    const definition = findMethod(this.#definitions, service, method);
-    const reply = await this.send(definition.path, definition.requestSerialize(request), timeoutMs);
+    const definition = this.#definitions(service, method);
+    const reply = await this.send(definition.path, definition.encodeRequest(request), timeoutMs);
     try {
-      return definition.responseDeserialize(reply);
+      return definition.decodeReply(reply);
     } catch (error) {
       throw new GrpcError(grpcStatus.unavailable, messageOf(error), error);
     }

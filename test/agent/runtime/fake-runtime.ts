@@ -5,7 +5,14 @@
 import { mkdir, rm } from 'node:fs/promises';
 import { dirname } from 'node:path';
 import { Server, ServerCredentials, type ServiceDefinition, type UntypedServiceImplementation } from '@grpc/grpc-js';
-import { criProtoDefinitions, criServiceName, type CriVersion } from '../../../agent/runtime/cri-messages.ts';
+import { fromJSON } from '@grpc/proto-loader';
+import { criDefinitions, criServiceName, criVersions, type CriVersion } from '../../../agent/runtime/cri-messages.ts';
+
+const packages = Object.fromEntries(criVersions.map((version) => [version, { nested: criDefinitions }]));
+const definitions = fromJSON(
+  { nested: { runtime: { nested: packages } } },
+  { longs: String, enums: String, defaults: true, arrays: true, objects: true },
+);
 
 export type Replies = Readonly<Record<string, object | ((request: unknown) => object)>>;
 
@@ -28,7 +35,7 @@ export async function fakeRuntime(
   const services =
     version && (['RuntimeService', 'ImageService'] as const).map((name) => criServiceName(name, version));
   for (const name of services ?? []) {
-    const service = criProtoDefinitions[name] as ServiceDefinition;
+    const service = definitions[name] as ServiceDefinition;
     const methods = Object.entries(service).map(
       ([method, { path }]): [string, UntypedServiceImplementation[string]] => [
         method,
