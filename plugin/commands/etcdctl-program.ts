@@ -7,7 +7,6 @@ import { programVersion, standInNotice } from '../../core/base/versions/version.
 import type { CommandContext } from '../connect/context.ts';
 import type { EtcdctlFormat } from '../report/etcdctl-format.ts';
 import { renderEtcdctlFailure } from '../report/failure.ts';
-import { runEndpointHealth, runEndpointStatus } from './endpoint/run-endpoint.ts';
 import { EtcdctlCall } from './etcdctl/call.ts';
 import {
   assertOperands,
@@ -44,8 +43,8 @@ const claimedVersion = '3.5.30';
 const keyFormats = ['simple', 'json', 'fields'] as const;
 const allFormats = [...keyFormats, 'table'] as const;
 
-const onEndpoints = (run: typeof runEndpointHealth) => (call: EtcdctlCall) =>
-  run({
+const onEndpoints = (run: 'runEndpointHealth' | 'runEndpointStatus') => async (call: EtcdctlCall) =>
+  (await import('./endpoint/run-endpoint.ts'))[run]({
     flags: {},
     context: call.context,
     open: () => call.connect('all'),
@@ -82,8 +81,8 @@ const commands: Readonly<Record<string, StandInCommand>> = {
     cleansUp: true,
     run: async (call) => (await import('./snapshot/as-etcdutl.ts')).restorePlainFile(call.operands[0] ?? '', call),
   },
-  'endpoint health': { operands: '', flags: 'cluster', formats: allFormats, run: onEndpoints(runEndpointHealth) },
-  'endpoint status': { operands: '', flags: 'cluster', formats: allFormats, run: onEndpoints(runEndpointStatus) },
+  'endpoint health': { operands: '', flags: 'cluster', formats: allFormats, run: onEndpoints('runEndpointHealth') },
+  'endpoint status': { operands: '', flags: 'cluster', formats: allFormats, run: onEndpoints('runEndpointStatus') },
   'endpoint hashkv': { operands: '', flags: 'cluster rev=', formats: allFormats, run: hashKeys },
   'member list': {
     operands: '',

@@ -152,7 +152,7 @@ interface Routes {
     /** Set if only etcd's gRPC proxies answer. Code that needs the member list throws this. */
     readonly hiddenMembers: HiddenMembersFailure | undefined;
     /** Takes the place of `open`: the routes are served in this process, so there is no stream. */
-    readonly openInPlugin: (node: ClusterNodeInfo) => AgentSession;
+    readonly openInPlugin: (node: ClusterNodeInfo) => Promise<AgentSession>;
   };
   /** The sockets of a test cluster on this machine. */
   sockets: object;
@@ -238,7 +238,7 @@ export async function openSession(
       next: advise`$ kubectl etcd install`,
     });
   }
-  if (connection.openInPlugin !== undefined) return connection.openInPlugin(node);
+  if (connection.openInPlugin !== undefined) return await connection.openInPlugin(node);
   using deadline = new Deadline(openTimeoutMs, signal);
   try {
     const idlePool = signal.aborted ? undefined : getIdleConnectionPool(connection.open);

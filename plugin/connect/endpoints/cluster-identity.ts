@@ -20,14 +20,13 @@ const daemonSetSchema = v.object({
 const kubeadmConfigSchema = v.object({ data: v.object({ ClusterConfiguration: v.string() }) });
 
 /**
- * Reads the cluster's name and UID from its data, so that they are the same as on the other routes. An etcd without
- * Kubernetes has neither, and is named after its cluster ID.
+ * Reads the cluster's name and UID from its data, so that they are the same as on the other routes. Undefined for an
+ * etcd without Kubernetes.
  * @throws {GrpcError} if etcd doesn't answer, or requires a user.
  */
-export async function readClusterIdentity(
+export async function readKubernetesIdentity(
   member: MemberEndpoint,
-  etcdClusterId: string,
-): Promise<ClusterConnection['cluster']> {
+): Promise<ClusterConnection['cluster'] | undefined> {
   using client = new MemberClient(member);
   const read = async (key: string) => {
     const record = await client.keyValue(Buffer.from(key), requestTimeoutMs).catch((error: unknown) => {
@@ -41,7 +40,7 @@ export async function readClusterIdentity(
   const [namespace, daemonSet, kubeadmConfig] = await Promise.all(
     [kubeSystemKey, daemonSetKey, kubeadmConfigKey].map(read),
   );
-  if (namespace === undefined) return identityOfPlainEtcd(etcdClusterId);
+  if (namespace === undefined) return undefined;
   const installedName = objectIn(daemonSet, daemonSetSchema)?.spec.template.metadata.annotations[clusterNameAnnotation];
   const kubeadmSettings = objectIn(kubeadmConfig, kubeadmConfigSchema)?.data.ClusterConfiguration ?? '';
   const kubeadmName = /^clusterName: "?([^"\s]+)/m.exec(kubeadmSettings)?.[1];
@@ -49,10 +48,6 @@ export async function readClusterIdentity(
     name: installedName ?? (v.is(clusterName, kubeadmName) ? kubeadmName : 'kubernetes'),
     uid: uidOf(namespace),
   };
-}
-
-export function identityOfPlainEtcd(etcdClusterId: string): ClusterConnection['cluster'] {
-  return { name: `etcd-${etcdClusterId.padStart(16, '0').slice(0, 8)}`, uid: undefined };
 }
 
 function objectIn<Schema extends v.GenericSchema>(value: Buffer | undefined, schema: Schema) {

@@ -4,6 +4,7 @@ import { readFile } from 'node:fs/promises';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { setDefaultCACertificates } from 'node:tls';
 import * as v from 'valibot';
+import { once } from '../../../core/base/async/once.ts';
 import { omitUndefined } from '../../../core/base/encoding/defined.ts';
 import { MemberAdmission } from '../../../core/cluster/etcd/admission.ts';
 import {
@@ -27,11 +28,8 @@ import { NoEndpointAnswersFailure, type ConnectionBy, type GivenEndpoint } from 
 import type { ClusterAccessFlags, CommandContext } from '../context.ts';
 import { trustedCaBundle } from '../kubeconfig/known-authorities.ts';
 import { perCommand } from '../per-command.ts';
-import { identityOfPlainEtcd, readClusterIdentity } from './cluster-identity.ts';
 import { explainEndpointFailure, peerPort } from './explain-failure.ts';
 import { MemberDialer, type DialOptions } from './member-dialer.ts';
-import { InPluginSession } from './in-plugin-session.ts';
-import { memberRoutes } from './member-routes.ts';
 import { needsNodeFailure } from './selection.ts';
 import { endpointSettingsOf, type EndpointSettings } from './settings.ts';
 
@@ -91,19 +89,25 @@ export async function connectToEndpoints(
   }
 
   const members = toMembers(answers, failures);
-  const routesByNode = new Map([...members.values()].map(({ node, member }) => [node, memberRoutes(member, node)]));
+  // Load the routes only for a session. They are half of the agent, and most of etcdctl's commands need none.
+  const loadRoutes = once(async () => {
+    const { memberRoutes } = await import('./member-routes.ts');
+    return new Map([...members.values()].map(({ node, member }) => [node, memberRoutes(member, node)]));
+  });
   const { options, dialer, clusterId } = firstAnswer;
-  const cluster = isStandIn
-    ? identityOfPlainEtcd(clusterId)
-    : await readClusterIdentity({ url: options.url, credentials, dialer }, clusterId).catch(async (error: unknown) =>
-        Promise.reject(await explainEndpointFailure(error, options)),
-      );
+  const identity = isStandIn
+    ? undefined
+    : await (
+        await import('./cluster-identity.ts')
+      )
+        .readKubernetesIdentity({ url: options.url, credentials, dialer })
+        .catch(async (error: unknown) => Promise.reject(await explainEndpointFailure(error, options)));
   return {
     route: 'endpoints',
-    cluster,
+    cluster: identity ?? { name: `etcd-${clusterId.padStart(16, '0').slice(0, 8)}`, uid: undefined },
     etcdClusterId: clusterId,
     hiddenMembers,
-    nodes: [...routesByNode.keys()].map((name) => ({
+    nodes: [...members.values()].map(({ node: name }) => ({
       name,
       addresses: [],
       agent: { pod: '', ready: true, isInPlugin: true },
@@ -114,7 +118,10 @@ export async function connectToEndpoints(
         : { ...named(url), ...members.get(result.memberId) },
     ),
     open: () => Promise.reject(needsNodeFailure('this command')),
-    openInPlugin: ({ name }) => new InPluginSession(routesByNode.get(name) ?? [], name),
+    openInPlugin: async ({ name }) => {
+      const [{ InPluginSession }, routesByNode] = await Promise.all([import('./in-plugin-session.ts'), loadRoutes()]);
+      return new InPluginSession(routesByNode.get(name) ?? [], name);
+    },
   };
 }
 

@@ -56,10 +56,8 @@ export class MemberDialer implements Dialer, Disposable {
   async identify(): Promise<ReplyHeader & { readonly isBalancedPerCall: boolean }> {
     const session = await this.shared();
     const header = await this.#askWhoAnswers(session);
-    let isBalancedPerCall = false;
-    for (let call = 0; call < sameMemberCalls && !isBalancedPerCall; call += 1) {
-      isBalancedPerCall = (await this.#askWhoAnswers(session)).memberId !== header.memberId;
-    }
+    const laterHeaders = await Promise.all(Array.from({ length: sameMemberCalls }, () => this.#askWhoAnswers(session)));
+    const isBalancedPerCall = laterHeaders.some(({ memberId }) => memberId !== header.memberId);
     if (!isBalancedPerCall) this.#memberId = header.memberId;
     return { ...header, isBalancedPerCall };
   }
