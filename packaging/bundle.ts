@@ -1,6 +1,8 @@
 import { basename, join } from 'node:path';
 import { build, type Metafile, type Plugin } from 'esbuild';
+import { withBuiltInModules } from './built-in-modules.ts';
 import { commonJsExports } from './commonjs-exports.ts';
+import { loadTextPackagesOnFirstCall, withoutUnusedKubernetesClient } from './slow-packages.ts';
 
 /** The programs as ES modules, not yet written. */
 export interface Bundle {
@@ -15,15 +17,6 @@ export interface Bundle {
   readonly packages: readonly string[];
   /** esbuild's record of which source went into which module. */
   readonly metafile: Metafile;
-}
-
-/**
- * Bundled CommonJS packages expect `require`, which an ES module lacks. Only the few modules that mention it get it,
- * because a command loads hundreds.
- */
-function withRequire(code: string): string {
-  if (!/\brequire\b/.test(code)) return code;
-  return `const require=process.getBuiltinModule('module').createRequire(import.meta.url);\n${code}`;
 }
 
 /**
@@ -42,31 +35,16 @@ const withoutNativeCode: Plugin = {
 };
 
 /**
- * Importing a built-in module evaluates all its lazy exports. Those of node:http load Node's whole fetch library, which
- * costs start-up time and memory. `require` leaves them alone.
- */
-const requireHttp: Plugin = {
-  name: 'require http',
-  setup: (bundler) => {
-    bundler.onResolve({ filter: /^node:http$/ }, ({ kind }) =>
-      kind === 'import-statement' ? { path: 'http', namespace: 'required' } : undefined,
-    );
-    bundler.onLoad({ filter: /./, namespace: 'required' }, () => ({
-      contents: 'module.exports = require("node:http")',
-    }));
-  },
-};
-
-/**
  * Bundles the programs together, so that they share their libraries. Each `import()` starts a module of its own: a command loads only what it uses.
  * @param entries each program's main module, relative to `root`, by the program's name.
  * @throws esbuild's errors, and also on a warning, which usually means a failure at run time.
  */
 export async function bundlePrograms(root: string, entries: Readonly<Record<string, string>>): Promise<Bundle> {
+  const outdir = 'dist/program/modules';
   const { outputFiles, metafile, warnings } = await build({
     absWorkingDir: root,
     entryPoints: entries,
-    outdir: 'dist/program/modules',
+    outdir,
     outExtension: { '.js': '.mjs' },
     chunkNames: '[name]-[hash]',
     bundle: true,
@@ -85,15 +63,23 @@ export async function bundlePrograms(root: string, entries: Readonly<Record<stri
     // Define these here, because as variables they would clash with packages that declare the same names.
     define: { __dirname: 'import.meta.dirname', __filename: 'import.meta.filename' },
     alias: { bufferutil: join(import.meta.dirname, 'websocket-mask.ts') },
-    plugins: [withoutNativeCode, requireHttp, commonJsExports],
+    plugins: [withoutNativeCode, loadTextPackagesOnFirstCall, withoutUnusedKubernetesClient, commonJsExports],
     write: false,
     metafile: true,
     logLevel: 'warning',
   });
   if (warnings.length > 0) throw new Error('esbuild printed warnings; see above');
-  const modules = outputFiles.filter(({ path }) => path.endsWith('.mjs'));
+  const modules = outputFiles
+    .filter(({ path }) => path.endsWith('.mjs'))
+    .map(({ path, text }) => {
+      const name = basename(path);
+      return [
+        name,
+        Buffer.from(withBuiltInModules(text, metafile.outputs[`${outdir}/${name}`]?.imports ?? [])),
+      ] as const;
+    });
   return {
-    modules: new Map(modules.map(({ path, text }) => [basename(path), Buffer.from(withRequire(text))])),
+    modules: new Map(modules),
     legalComments: outputFiles.filter(({ path }) => path.endsWith('.LEGAL.txt')).map(({ text }) => text),
     packages: packagesIn(metafile),
     metafile,

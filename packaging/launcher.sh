@@ -58,8 +58,8 @@ set -- --max-semi-space-size=$space --min-semi-space-size=$space "$here/$name.cj
 # cache of Node's own modules, so commands that hold little data start without it.
 case $name:$words in
 kubectl-etcd-agent:*) set -- --max-old-space-size=512 "$@" ;;
-*--fix*) set -- --heap-growing-percent=30 "$@" ;;
-"$name:status "* | "$name:doctor "* | "$name:version "* | "$name:__complete "*) ;;
+*--fix* | "$name:__etcdctl "*snapshot*) set -- --heap-growing-percent=30 "$@" ;;
+"$name:status "* | "$name:doctor "* | "$name:version "* | "$name:__complete "* | "$name:__etcdctl "*) ;;
 *) set -- --heap-growing-percent=30 "$@" ;;
 esac
 # With so small a young generation, V8 mistakes the objects of a database scan for long-lived ones. It would allocate

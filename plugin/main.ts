@@ -1,8 +1,6 @@
 /** The composition root of `kubectl etcd`: wires the terminal, the signals and the commands, and is the only place that sets the exit code. */
-import { CommanderError } from 'commander';
+import type { Command } from 'commander';
 import { exitCode, Failure } from '../core/base/errors/failure.ts';
-import { reorderArguments } from './command-line/argument-order.ts';
-import { kubectlEtcd } from './commands/program.ts';
 import type { CommandContext } from './connect/context.ts';
 import { renderFailure } from './report/failure.ts';
 import { openTtyInput } from './report/keyboard.ts';
@@ -44,6 +42,7 @@ const context: CommandContext = {
       await action();
     };
     const stepContext = { ...context, terminal: stepTerminal, resources: stepResources, run };
+    const { kubectlEtcd } = await import('./commands/program.ts');
     await kubectlEtcd(stepContext, args).parseAsync(args, { from: 'user' });
   },
 };
@@ -60,7 +59,8 @@ for (const signalName of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) {
 const argv = process.argv.slice(2);
 /** The launchers add one of these arguments if they were started through a link of that name. */
 const standInName = (['etcdctl', 'etcdutl'] as const).find((name) => argv[0] === `__${name}`);
-const program = kubectlEtcd(context, standInName === undefined ? argv : []);
+/** Stays undefined for a stand-in, which has its own parser. */
+let program: Command | undefined;
 
 void main();
 
@@ -83,28 +83,19 @@ async function runCommand(): Promise<void> {
     finalExitCode = await runAsEtcdTool(standInName, argv.slice(1), context);
     return;
   }
-  if (argv.length === 0) {
-    const { runOverview } = await import('./commands/overview/run-overview.ts');
-    finalExitCode = await runOverview(context, () => program.helpInformation());
-    return;
-  }
-  // Shells call this on every Tab with an incomplete command line, so skip normal parsing.
-  if (argv[0] === '__complete') {
-    await (await import('./commands/completion/run-complete.ts')).runComplete(program, argv.slice(1), terminal);
-  } else await program.parseAsync(reorderArguments(program, argv), { from: 'user' });
+  const { kubectlEtcd, runProgram } = await import('./commands/program.ts');
+  program = kubectlEtcd(context, argv);
+  await runProgram(program, argv, context);
 }
 
 const selfExplainingExitCodes: ReadonlySet<number> = new Set([exitCode.interrupted, exitCode.resumable]);
 
 function reportError(error: unknown): number {
-  // commander throws a CommanderError instead of exiting after --help and --version, so this means success. Usage
-  // errors are Failures (see program.ts).
-  if (error instanceof CommanderError) return exitCode.done;
   // Prefer the interrupted command's own failure, which may say how to resume.
   const hasOwnMessage = error instanceof Failure && selfExplainingExitCodes.has(error.exit);
   const errorToShow: unknown =
     interruptController.signal.aborted && !hasOwnMessage ? interruptController.signal.reason : error;
-  const verbose = program.opts<{ verbose?: boolean }>().verbose === true;
+  const verbose = program?.opts<{ verbose?: boolean }>().verbose === true;
   terminal.note(renderFailure(errorToShow, { verbose, paint: terminal.notePaint }));
   return errorToShow instanceof Failure ? errorToShow.exit : exitCode.failed;
 }

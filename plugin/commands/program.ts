@@ -1,5 +1,6 @@
-import type { Command } from 'commander';
+import { CommanderError, type Command } from 'commander';
 import { programVersion } from '../../core/base/versions/version.ts';
+import { reorderArguments } from '../command-line/argument-order.ts';
 import { addCommand, hiddenAlias, type CommandDefinition } from '../command-line/command.ts';
 import { globalHeading, versionFlag } from '../command-line/help.ts';
 import { KubectlCommand } from '../command-line/kubectl-command.ts';
@@ -93,4 +94,24 @@ export function kubectlEtcd(context: CommandContext, args?: readonly string[]): 
   const mayHideCommand = !namesCommand && args?.[0]?.startsWith('-') === true && args.length > 1;
   if (mayHideCommand && unnamedStatus !== undefined) status.complete(unnamedStatus, context);
   return program;
+}
+
+/** Runs what the arguments ask for. The exit code goes through `context.run`. */
+export async function runProgram(program: Command, args: readonly string[], context: CommandContext): Promise<void> {
+  if (args.length === 0) {
+    const { runOverview } = await import('./overview/run-overview.ts');
+    await context.run(() => runOverview(context, () => program.helpInformation()));
+    return;
+  }
+  // Shells call this on every Tab with an incomplete command line, so skip normal parsing.
+  if (args[0] === '__complete') {
+    await (await import('./completion/run-complete.ts')).runComplete(program, args.slice(1), context.terminal);
+    return;
+  }
+  try {
+    await program.parseAsync(reorderArguments(program, args), { from: 'user' });
+  } catch (error) {
+    // commander throws this instead of exiting after --help and --version. Usage errors are Failures.
+    if (!(error instanceof CommanderError)) throw error;
+  }
 }

@@ -86,12 +86,14 @@ function withoutLineBreaks(text: string): string {
 
 /** A text's width in terminal columns: wide characters count as two, and combining characters and colors as zero. */
 export function widthOf(text: string): number {
-  return stringWidth(text);
+  // The library is loaded by its first call, which doubles the time of a short command.
+  return printableAsciiPattern.test(text) ? text.length : stringWidth(text);
 }
 
 /** Truncates text to `columns`, ending it with `…` (or `...` in an ASCII locale). Never splits a character. */
 export function cutToWidth(text: string, columns: number): string {
-  return columns === Infinity ? text : cliTruncate(text, columns, { truncationCharacter: glyphs.ellipsis });
+  if (columns === Infinity || widthOf(text) <= columns) return text;
+  return cliTruncate(text, columns, { truncationCharacter: glyphs.ellipsis });
 }
 
 /** Stands in for a space at which a line must not break. Unicode reserves this character for such internal use. */

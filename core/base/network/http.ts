@@ -1,5 +1,5 @@
 /** The HTTP/1 client for every service that has no SDK. Agents use HTTP/2 instead: see the plugin's agent session. */
-import type { IncomingHttpHeaders, IncomingMessage } from 'node:http';
+import { request as requestPlain, type IncomingHttpHeaders, type IncomingMessage } from 'node:http';
 import { request as requestTls, type RequestOptions } from 'node:https';
 
 export interface HttpRequest extends RequestOptions {
@@ -32,8 +32,7 @@ const defaultLimitBytes = 4 * 1024 * 1024;
 export async function sendRequest(url: URL | string, httpRequest: HttpRequest): Promise<IncomingMessage> {
   const { body, retriesStaleConnection = false, ...options } = httpRequest;
   const target = new URL(url);
-  // Import node:http lazily, because it also loads Node's WebSocket client, which would slow down every short command.
-  const send = target.protocol === 'https:' ? requestTls : (await import('node:http')).request;
+  const send = target.protocol === 'https:' ? requestTls : requestPlain;
   return await new Promise((resolve, reject) => {
     const request = send(target, options, resolve);
     const { timeout } = options;

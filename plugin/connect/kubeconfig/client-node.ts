@@ -1,5 +1,8 @@
-/** The parts of the Kubernetes client that we use. It takes over 0.1 s to load, so import the class only to connect. */
-import { KubeConfig as ClientConfig } from '@kubernetes/client-node';
+/**
+ * The parts of the Kubernetes client that we use. The build leaves out what only its other methods need
+ * (packaging/slow-packages.ts).
+ */
+import { KubeConfig as ClientConfig } from '@kubernetes/client-node/dist/config.js';
 
 export { ClientConfig };
 export type KubeConfig = Pick<ClientConfig, 'getCurrentCluster' | 'getCurrentUser' | 'applyToHTTPSOptions'>;
