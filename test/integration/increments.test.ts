@@ -1,5 +1,5 @@
 /** Joins a snapshot with its increments and compares the result with the real etcd they came from. */
-import { cpSync } from 'node:fs';
+import { cpSync, readFileSync } from 'node:fs';
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { expect, test } from '@jest/globals';
@@ -7,7 +7,7 @@ import { buildDataDirFromSnapshot } from '../../agent/etcd-tools/build-data.ts';
 import { findRestoreTool } from '../../agent/etcd-tools/find-tool.ts';
 import { MemberClient } from '../../core/cluster/etcd/member-client.ts';
 import { HostFilesystem } from '../../agent/host/fs/root.ts';
-import { openFile } from '../../core/base/files/source.ts';
+import { inMemorySource, openFile } from '../../core/base/files/source.ts';
 import { mergeSnapshotAndIncrementals } from '../../core/data/snapshot/increment/join.ts';
 import type { NamedBackup } from '../../core/data/snapshot/manifest.ts';
 import { verifySnapshot } from '../../core/data/snapshot/verify.ts';
@@ -20,6 +20,7 @@ import { describeEach } from '../support/local/tier.ts';
 import { backupTaker } from '../support/suites/backup-taker.ts';
 
 const base64 = (text: string) => Buffer.from(text).toString('base64');
+const sourceOf = ({ name }: NamedBackup) => inMemorySource(name, readFileSync(name));
 
 async function call(etcd: RunningEtcd, path: string, body: object): Promise<{ header: { revision: string } }> {
   const reply = await fetch(`${etcd.clientUrl}/v3/${path}`, { method: 'POST', body: JSON.stringify(body) });
@@ -93,8 +94,7 @@ describeEach(['3.4', 'testing'], ['testing'])('etcd %s', (suite) => {
       links.push(taken);
 
       const whole = join(work, `whole-${count}`);
-      const [first = '', ...more] = links.map(({ name }) => name);
-      await using joined = await mergeSnapshotAndIncrementals([first, ...more]);
+      const joined = await mergeSnapshotAndIncrementals(links.map(sourceOf));
       await writeFile(whole, joined.bytes);
       await using source = await openFile(whole);
       const { problems, trailer, sizeBytes } = await verifySnapshot({ source });
@@ -160,7 +160,7 @@ describeEach(['3.4', 'testing'], ['testing'])('etcd %s', (suite) => {
     const increment = await take(live, 'leases', full);
     await live[Symbol.asyncDispose]();
 
-    await using joined = await mergeSnapshotAndIncrementals([full.name, increment.name], { untilRevision });
+    const joined = await mergeSnapshotAndIncrementals([full, increment].map(sourceOf), { untilRevision });
     await writeFile(join(work, 'cut'), joined.bytes);
     const root = new HostFilesystem('/');
     const tool = await findRestoreTool({ version, stateDirectory: work, root, etcdFolder: folder });
@@ -230,7 +230,7 @@ describeEach(['3.4', 'testing'], ['testing'])('etcd %s', (suite) => {
       for (const before of backups) expect(await whyAnew(copy, 'copy', before)).toMatch(/different history/);
       expect(await whyAnew(copy, 'copy', ofOlderVersion(last))).toMatch(/cannot tell/);
       const overlapping = await take(copy, 'copy', early);
-      await expect(mergeSnapshotAndIncrementals([endsInPut.name, overlapping.name])).rejects.toMatchObject({
+      await expect(mergeSnapshotAndIncrementals([endsInPut, overlapping].map(sourceOf))).rejects.toMatchObject({
         reason: 'increment-of-another-history',
       });
       await compact(copy, endsInDeletion.manifest.revision);

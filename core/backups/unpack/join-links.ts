@@ -1,10 +1,10 @@
-import { open, rm } from 'node:fs/promises';
+import { open, rm, type FileHandle } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { Database } from '../../data/bbolt/database.ts';
 import { snapshotModifiedFailure } from '../../data/database/member-damaged.ts';
 import { SnapshotHasher } from '../../data/database/checksum.ts';
 import { openDatabase } from '../../data/database/open-database.ts';
-import { inMemorySource, openFile } from '../../base/files/source.ts';
+import { inMemorySource, openFile, sliceOfSource, sourceOfHandle } from '../../base/files/source.ts';
 import { freeAfterLastSlice } from '../../base/protocol/block-buffers.ts';
 import { decryptAndDecompress, type DecryptionKeys, type FileKey } from '../seal/unseal.ts';
 import {
@@ -45,23 +45,27 @@ export async function* mergeBackupChain<Link extends ChainLink>(
       readonly onFetched: (doneBytes: number) => void;
     },
 ): AsyncGenerator<Buffer, void, undefined> {
-  const files = links.map((_, index) => join(options.folder, `link-${index}`));
+  // All links share one file, because creating, opening and deleting hundreds of files costs more than filling them.
+  const file = join(options.folder, 'chain');
   await using cleanup = new AsyncDisposableStack();
-  cleanup.defer(async () => {
-    for (const file of files) await rm(file, { force: true });
-  });
+  cleanup.defer(() => rm(file, { force: true }));
+  const handle = cleanup.use(await open(file, 'wx+', 0o600));
+  // The full snapshot goes last, so that no write leaves a gap of its size. Some file systems would fill that with zeros.
+  let endBytes = links.reduce((sum, { manifest }) => sum + manifest.sizeBytes, 0);
+  const slices = links.map((link) => ({ link, offsetBytes: (endBytes -= link.manifest.sizeBytes), sizeBytes: 0 }));
   let doneBytes = 0;
   const stopController = new AbortController();
-  const signal = AbortSignal.any([options.signal, stopController.signal]);
-  const queue = links.entries();
+  const decodeOptions = {
+    identities: options.identities,
+    signal: AbortSignal.any([options.signal, stopController.signal]),
+  };
+  const queue = slices.values();
   const fetchQueuedFiles = async () => {
-    for (const [index, link] of queue) {
-      await decodeToFile(link, options.read(link), {
-        file: files[index] ?? '',
-        identities: options.identities,
-        signal,
-        onBytes: (bytes) => options.onFetched((doneBytes += bytes)),
-      }).catch((error: unknown) => {
+    for (const slice of queue) {
+      const { link, offsetBytes } = slice;
+      const onBytes = (bytes: number) => options.onFetched((doneBytes += bytes));
+      const plaintext = decodeAndVerifyBackup(link, options.read(link), decodeOptions);
+      slice.sizeBytes = await writeAt(handle, plaintext, { offsetBytes, onBytes }).catch((error: unknown) => {
         throw chainReadFailure(link.name, error);
       });
     }
@@ -72,11 +76,12 @@ export async function* mergeBackupChain<Link extends ChainLink>(
       throw error;
     });
   });
-  // Wait for all writers before the files are deleted.
+  // Wait for all writers before the file is deleted.
   await Promise.allSettled(workers);
   await Promise.all(workers);
-  const [fullSnapshot = '', ...increments] = files;
-  await using mergedStream = await mergeSnapshotAndIncrementals([fullSnapshot, ...increments], options);
+  const source = await sourceOfHandle(file, handle);
+  const sources = slices.map(({ link, ...slice }) => sliceOfSource(source, { name: link.name, ...slice }));
+  const mergedStream = await mergeSnapshotAndIncrementals(sources, options);
   for await (const chunk of mergedStream.bytes) {
     options.signal.throwIfAborted();
     yield chunk;
@@ -93,7 +98,10 @@ export async function openDecodedChainFile(
   { file, ...options }: DecodeOptions & { readonly file: string | undefined },
 ): Promise<AsyncDisposable & { readonly database: Database }> {
   await using cleanup = new AsyncDisposableStack();
-  if (file !== undefined) await decodeToFile(link, storedBytes, { ...options, file, onBytes: () => undefined });
+  if (file !== undefined) {
+    await using handle = await open(file, 'wx', 0o600);
+    await writeAt(handle, decodeAndVerifyBackup(link, storedBytes, options), { offsetBytes: 0 });
+  }
   const source = cleanup.use(
     file === undefined
       ? inMemorySource(link.name, await decodeToBuffer(link, storedBytes, options))
@@ -130,17 +138,24 @@ async function decodeToBuffer(
   return buffer.subarray(0, filledBytes);
 }
 
-async function decodeToFile(
-  link: ChainLink,
-  storedBytes: AsyncIterable<Buffer>,
-  options: DecodeOptions & { readonly file: string; readonly onBytes: (bytes: number) => void },
-): Promise<void> {
-  await using handle = await open(options.file, 'wx', 0o600);
-  // Not synced: the file is temporary, and is often deleted before the kernel has written it to disk.
-  for await (const chunk of decodeAndVerifyBackup(link, storedBytes, options)) {
-    await handle.appendFile(chunk);
-    options.onBytes(chunk.length);
+/**
+ * Doesn't sync: the file is temporary, and is often deleted before the kernel has written it to disk.
+ * @returns the number of bytes written.
+ */
+async function writeAt(
+  handle: FileHandle,
+  bytes: AsyncIterable<Buffer>,
+  { offsetBytes, onBytes }: { readonly offsetBytes: number; readonly onBytes?: (bytes: number) => void },
+): Promise<number> {
+  let position = offsetBytes;
+  for await (const chunk of bytes) {
+    for (let done = 0; done < chunk.length;) {
+      done += (await handle.write(chunk, done, chunk.length - done, position + done)).bytesWritten;
+    }
+    position += chunk.length;
+    onBytes?.(chunk.length);
   }
+  return position - offsetBytes;
 }
 
 /**

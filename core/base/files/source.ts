@@ -206,3 +206,20 @@ export function nonClosingSource(source: RandomAccessSource): RandomAccessSource
     [Symbol.asyncDispose]: () => Promise.resolve(),
   };
 }
+
+/** A part of a source. Disposing of the part closes the whole source. */
+export function sliceOfSource(
+  source: RandomAccessSource,
+  { name, offsetBytes, sizeBytes }: { readonly name: string; readonly offsetBytes: number; readonly sizeBytes: number },
+): RandomAccessSource {
+  return {
+    name,
+    sizeBytes,
+    read: async (offset, lengthBytes, target) => {
+      assertInBounds({ sizeBytes }, offset, lengthBytes);
+      return await source.read(offsetBytes + offset, lengthBytes, target);
+    },
+    assertUnchanged: () => source.assertUnchanged(),
+    [Symbol.asyncDispose]: () => source[Symbol.asyncDispose](),
+  };
+}

@@ -9,7 +9,7 @@ import { openDatabase } from '../../database/open-database.ts';
 import { mainRevision, revisionKeyBytes, revisionKey } from '../../database/revision.ts';
 import { summarizeDatabase } from '../../database/summary.ts';
 import { advise, Failure } from '../../../base/errors/failure.ts';
-import { openFile, type RandomAccessSource } from '../../../base/files/source.ts';
+import { sliceOfSource, type RandomAccessSource } from '../../../base/files/source.ts';
 import { bucketsAtCut } from './cut.ts';
 import { effectiveCompactRevision, compareFingerprints, computeHistoryFingerprint } from './fingerprint.ts';
 import {
@@ -27,34 +27,25 @@ export interface MergeOptions {
 }
 
 /**
- * Merges a snapshot and its increments into one snapshot stream. Dispose of the result after reading it.
- * @param files the snapshot, then its increments in order, all decrypted and decompressed.
+ * Merges a snapshot and its increments into one snapshot stream. The sources must stay open until it has been read.
+ * @param sources the snapshot, then its increments in order, all decrypted and decompressed.
  * @throws {Failure} `not-a-database`, `snapshot-damaged`, `increment-of-another-history`.
  */
 export async function mergeSnapshotAndIncrementals(
-  files: readonly [string, ...string[]],
+  sources: readonly RandomAccessSource[],
   options: MergeOptions = {},
-): Promise<DatabaseStream & AsyncDisposable> {
-  await using cleanup = new AsyncDisposableStack();
-  const [snapshotFile, ...incrementFiles] = files;
-  const databases: [Database, ...Database[]] = [await openDatabase(cleanup.use(await openFile(snapshotFile)))];
-  for (const file of incrementFiles) {
-    databases.push(await openDatabase(skipIncrementalHeader(cleanup.use(await openFile(file)))));
-  }
-  const mergedStream = await mergeDatabases(databases, options);
-  const resources = cleanup.move();
-  return { ...mergedStream, [Symbol.asyncDispose]: () => resources.disposeAsync() };
+): Promise<DatabaseStream> {
+  const [snapshot, ...increments] = sources;
+  if (snapshot === undefined) throw new Error('a chain has at least one file');
+  const databases: [Database, ...Database[]] = [await openDatabase(snapshot)];
+  for (const increment of increments) databases.push(await openDatabase(skipIncrementalHeader(increment)));
+  return await mergeDatabases(databases, options);
 }
 
 /** The database that follows an increment's header. */
 export function skipIncrementalHeader(source: RandomAccessSource): RandomAccessSource {
-  return {
-    name: source.name,
-    sizeBytes: source.sizeBytes - incrementalHeaderSizeBytes,
-    read: (offset, lengthBytes, target) => source.read(offset + incrementalHeaderSizeBytes, lengthBytes, target),
-    assertUnchanged: () => source.assertUnchanged(),
-    [Symbol.asyncDispose]: () => source[Symbol.asyncDispose](),
-  };
+  const sizeBytes = source.sizeBytes - incrementalHeaderSizeBytes;
+  return sliceOfSource(source, { name: source.name, offsetBytes: incrementalHeaderSizeBytes, sizeBytes });
 }
 
 /**

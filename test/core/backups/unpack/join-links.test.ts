@@ -39,7 +39,8 @@ async function stored(name: string, plain: AsyncIterable<Buffer>): Promise<Store
   const sealed = compressAndEncrypt(plain, { compress: 'zstd', encryptTo: [] });
   const pieces = [];
   for await (const piece of sealed.bytes) pieces.push(Buffer.from(piece));
-  return { name, bytes: Buffer.concat(pieces), manifest: { sha256: sealed.end().plain.sha256 } as SnapshotManifest };
+  const { sha256, sizeBytes } = sealed.end().plain;
+  return { name, bytes: Buffer.concat(pieces), manifest: { sha256, sizeBytes } as SnapshotManifest };
 }
 
 async function* once(bytes: Buffer) {

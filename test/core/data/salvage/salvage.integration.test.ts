@@ -1,6 +1,4 @@
 import { createHash } from 'node:crypto';
-import { writeFile } from 'node:fs/promises';
-import { join } from 'node:path';
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { Database } from '../../../../core/data/bbolt/database.ts';
 import { Page } from '../../../../core/data/bbolt/page.ts';
@@ -56,12 +54,12 @@ describeEach(['3.4', '3.5'], ['3.5'])('salvaging etcd %s', (version) => {
 
   test("uses a backup's increments if the log doesn't reach back to the backup itself", async () => {
     const backup = worked.older.at(-1) ?? Buffer.alloc(0);
-    const [full, increment] = [join(scratch, 'full'), join(scratch, 'increment')];
-    const { revision } = await readSummary(inMemorySource('backup', backup));
+    const full = inMemorySource('backup', backup);
+    const { revision } = await readSummary(full);
     const later = await Database.open(inMemorySource('snapshot', worked.recent));
-    await writeFile(full, backup);
-    await writeFile(increment, (await createIncrementalBackupStream(later, revision)).bytes);
-    await using joined = await mergeSnapshotAndIncrementals([full, increment]);
+    const { bytes } = await createIncrementalBackupStream(later, revision);
+    const increment = Buffer.concat(await Array.fromAsync(bytes, (piece) => Buffer.from(piece)));
+    const joined = await mergeSnapshotAndIncrementals([full, inMemorySource('increment', increment)]);
     const { log } = filesOf(worked);
     const files = { database: undefined, log: purged(log, log.length * 0.8) };
     expect((await salvaged(worked, files, [backup])).report.isExact).toBe(false);
