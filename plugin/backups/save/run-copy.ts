@@ -2,22 +2,12 @@ import { stat } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
 import { hasSameRecipients } from '../../../core/backups/encoding.ts';
 import { parseBackupEncodingFlags, type BackupEncodingFlagValues } from '../../../core/backups/flags/encoding-flags.ts';
-import {
-  putManifest,
-  deleteFailedUpload,
-  publishSnapshot,
-  type PublishOptions,
-  type PublishedSnapshot,
-} from '../../../core/backups/publish.ts';
-import { verifyByReadingBack, type WritableStore } from '../../../core/backups/read-back.ts';
-import { ensureReadme } from '../../../core/backups/readme.ts';
 import type { StoreReference } from '../../../core/backups/store-messages.ts';
-import { snapshotModifiedFailure } from '../../../core/data/database/member-damaged.ts';
 import { checkPages } from '../../../core/data/database/check-pages.ts';
 import {
   advise,
   exitCode,
-  Failure,
+  type Failure,
   refusalFailure,
   wrongUsageFailure,
   type ExitCode,
@@ -25,19 +15,20 @@ import {
 import { streamFileChunks } from '../../../core/base/files/file-bytes.ts';
 import { openFile } from '../../../core/base/files/source.ts';
 import { once } from '../../../core/base/async/once.ts';
-import {
-  SizeAndSha256Hasher,
-  observeChunks,
-  encodedFileExtension,
-  type BackupEncodingOptions,
-} from '../../../core/backups/seal/seal.ts';
-import { decryptAndDecompress } from '../../../core/backups/seal/unseal.ts';
-import { manifestPath, type SnapshotManifest, type NamedBackup } from '../../../core/data/snapshot/manifest.ts';
-import { recoveryBundleFileName } from '../../../core/data/snapshot/store-names.ts';
 import { chainReadFailure } from '../../../core/backups/unpack/unreadable-link.ts';
 import { chooseEncodingFor, recipientsIn } from '../destination.ts';
+import {
+  assertManifestMatchesName,
+  copyEncrypted,
+  copySnapshotToStore,
+  encryptedName,
+  hasManifest,
+  type SourceBackup,
+} from './copy-backup.ts';
+import { copyChain, explainLeftovers, type ChainTurn } from './copy-chain.ts';
 import { loadSigningCredentials } from './upload-to-store.ts';
 import type { CommandInput, ClusterAccessFlags } from '../../connect/context.ts';
+import { formatCount } from '../../report/format-count.ts';
 import { formatNames, printResult, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { formatDuration, formatSize } from '../../report/units.ts';
@@ -51,15 +42,7 @@ import { parseStoreLocation, parseSnapshotLocation } from '../../stores/location
 import { reportDamageToAgents } from '../../stores/report-damage.ts';
 import { findStore, connectToStore, chooseStoreForWriting, type StoreContext } from '../../stores/store-connections.ts';
 
-/** A snapshot to copy, in its stored form. */
-interface SourceBackup extends NamedBackup {
-  readonly sizeBytes: number | undefined;
-  readonly bytes: (signal: AbortSignal) => AsyncIterable<Buffer>;
-  /** The snapshot's path, if it is on this machine. */
-  readonly file?: string;
-  /** The recovery bundle, if the manifest names one. */
-  readonly bundle: ((signal: AbortSignal) => AsyncIterable<Buffer>) | undefined;
-}
+type CopiedBackup = Pick<SourceBackup, 'name' | 'manifest' | 'sizeBytes'>;
 
 /**
  * `snapshot copy`: copies a snapshot between stores through this machine, unchanged unless it has to be encrypted. The
@@ -80,7 +63,8 @@ export async function runSnapshotCopy(
   using progress = new Progress(terminal, 'connecting to the stores');
   const target = await findStore(parseStoreLocation(options.to), storeContext);
   await using stores = await connectToStore(target, storeContext);
-  const { files: targetStore, node } = chooseStoreForWriting(stores, flags.node);
+  const targetConnection = chooseStoreForWriting(stores, flags.node);
+  const { files: targetStore, node } = targetConnection;
   const title = node === undefined ? target.title : `${target.title} on ${node}`;
   await using resources = new AsyncDisposableStack();
   const { chain, sourceStore, ...source } = await resolveSource(options.snapshotRef, {
@@ -97,42 +81,55 @@ export async function runSnapshotCopy(
   if (encryption !== undefined && !backups.every(isUnencrypted)) throw partlyEncryptedFailure(source.name);
   const getSigner = once(() => loadSigningCredentials(storeContext));
   const getSignatureChecker = once(() => createSignatureChecker(storeContext));
-  let copiedSnapshot: Pick<SourceBackup, 'name' | 'manifest' | 'sizeBytes'> = source;
-  const copyBackup = async (backup: SourceBackup) => {
-    const newName = encryption === undefined ? backup.name : encryptedName(backup.name, encryption);
-    if (backup !== source && (await hasManifest(targetStore, newName, signal))) return;
+  const nameOfCopy = ({ name }: SourceBackup) => (encryption === undefined ? name : encryptedName(name, encryption));
+  // Show the backup that the others wait for.
+  let shownIndex = 0;
+  const show = (index: number) => {
+    shownIndex = index;
+    const text = `copying ${backups[index]?.name} to ${title}${chain.length === 0 ? '' : `, ${index + 1} of ${backups.length}`}`;
+    if (index === 0) progress.state(text);
+    else progress.wait(text);
+  };
+  const copyBackup = async (backup: SourceBackup, turn: ChainTurn): Promise<CopiedBackup | undefined> => {
+    const { index } = turn;
+    if (backup !== source && (await hasManifest(targetStore, nameOfCopy(backup), signal))) return undefined;
     await checkBeforeCopy(backup, { context, progress });
-    progress.state(`copying ${backup.name} to ${title}`);
+    if (index === 0) show(0);
     const copyOptions = {
       signal,
-      onBytes: (doneBytes: number) => progress.bytes(doneBytes, backup.sizeBytes),
-      onVerify: () => progress.wait('checking that the store has it'),
+      beforeManifest: turn.wait,
+      onBytes: (doneBytes: number) => (index === shownIndex ? progress.bytes(doneBytes, backup.sizeBytes) : undefined),
+      onVerify: () => (index === 0 ? progress.wait('checking that the store has it') : undefined),
     };
     if (encryption === undefined) {
       await copySnapshotToStore(targetStore, backup, copyOptions);
-      return;
+      return backup;
     }
     assertManifestMatchesName(backup.name, backup.manifest);
     const signer =
       (await getSignatureChecker()).check(backup.manifest).verdict === 'good' ? await getSigner() : undefined;
     const encryptedCopy = await copyEncrypted(targetStore, backup, { ...copyOptions, seal: encryption, signer });
-    if (backup === source) copiedSnapshot = { ...encryptedCopy, sizeBytes: encryptedCopy.storedBytes };
+    return { ...encryptedCopy, sizeBytes: encryptedCopy.storedBytes };
   };
-  for (const backup of backups) {
-    await copyBackup(backup).catch(async (error: unknown) => {
-      await reportDamageToAgents(chainReadFailure(backup.name, error), sourceStore, storeContext);
-      throw error;
+  const results = await copyChain(backups, { copy: copyBackup, onTurn: show }).catch(async (error: unknown) => {
+    await reportDamageToAgents(chainReadFailure(backups[shownIndex]?.name ?? '', error), sourceStore, storeContext);
+    throw await explainLeftovers(error, {
+      target: targetConnection,
+      title: target.title,
+      names: backups.map(nameOfCopy),
+      signal,
     });
-  }
+  });
   progress.end();
-  const { name, manifest, sizeBytes = 0 } = copiedSnapshot;
+  const copies = results.filter((copy) => copy !== undefined);
+  const { name, manifest } = copies.at(-1) ?? source;
+  const copied = { backups: copies.length, sizeBytes: copies.reduce((sum, { sizeBytes = 0 }) => sum + sizeBytes, 0) };
   if (format === 'json' || format === 'yaml') {
-    printResult(terminal, { store: targetStore.url, onNode: node, name, manifest }, format);
+    printResult(terminal, { store: targetStore.url, onNode: node, name, manifest, copied }, format);
   } else if (format === 'name') terminal.print(formatNames('snapshot', [name]));
   else {
-    terminal.print(
-      `Copied ${name} to ${title}   ${formatSize(sizeBytes)}, ${copiedSnapshot === source ? '' : 'encrypted, '}checked   ${formatDuration(performance.now() - startMs)}\n`,
-    );
+    const summary = summarize(copied, { chainLength: backups.length, isEncrypted: encryption !== undefined });
+    terminal.print(`Copied ${name} to ${title}   ${summary}   ${formatDuration(performance.now() - startMs)}\n`);
   }
   if (source.manifest.signature !== undefined && manifest.signature === undefined) {
     terminal.note(
@@ -150,6 +147,15 @@ export async function runSnapshotCopy(
     );
   }
   return exitCode.done;
+}
+
+function summarize(
+  copied: { readonly backups: number; readonly sizeBytes: number },
+  { chainLength, isEncrypted }: { readonly chainLength: number; readonly isEncrypted: boolean },
+): string {
+  const skippedText = copied.backups === chainLength ? '' : ` (${chainLength - copied.backups} already there)`;
+  const countText = chainLength === 1 ? '' : `${formatCount(copied.backups, 'backup')}${skippedText}, `;
+  return `${countText}${formatSize(copied.sizeBytes)}, ${isEncrypted ? 'encrypted, ' : ''}checked`;
 }
 
 async function resolveSource(
@@ -235,83 +241,6 @@ function toSourceBackup({ store, name, manifest }: StoredBackupChainFile): Sourc
 }
 
 /**
- * Tells whether the store already has a complete copy of the snapshot. Checking the manifest is enough, because it is
- * written last.
- */
-async function hasManifest(store: WritableStore, name: string, signal: AbortSignal): Promise<boolean> {
-  try {
-    const chunks = store.read(manifestPath(name), undefined, signal)[Symbol.asyncIterator]();
-    await chunks.next();
-    await chunks.return?.();
-    return true;
-  } catch (error) {
-    if (error instanceof Failure && error.reason === 'store-file-missing') return false;
-    throw error;
-  }
-}
-
-/**
- * Copies a snapshot and its bundle, then the manifest. The signed manifest says "verified" and can't be changed, so
- * both files are read back before it is written.
- * @throws {Failure} `snapshot-altered`, `snapshot-altered-by-store`; store failures. Partial copies are deleted.
- */
-export async function copySnapshotToStore(
-  targetStore: WritableStore,
-  { name, manifest, sizeBytes, bytes: readSnapshot, bundle: readBundle }: SourceBackup,
-  options: {
-    readonly signal: AbortSignal;
-    readonly onBytes: (doneBytes: number) => void;
-    readonly onVerify: () => void;
-  },
-): Promise<void> {
-  const { signal, onBytes } = options;
-  const { sha256 } = manifest.stored ?? manifest;
-  assertManifestMatchesName(name, manifest);
-  let doneBytes = 0;
-  const countedBytes = observeChunks(readSnapshot(signal), (chunk) => onBytes((doneBytes += chunk.length)));
-  const writeOptions = sizeBytes === undefined ? {} : { expectedBytes: sizeBytes };
-  await targetStore.write(name, withChecksumCheck(countedBytes, name, sha256), writeOptions, signal);
-  const readBackOptions = { store: targetStore, alteredReason: 'snapshot-altered-by-store', signal } as const;
-  const writtenNames = [name];
-  try {
-    if (readBundle !== undefined && manifest.bundle !== undefined) {
-      const { name: bundleName, sha256: bundleSha256 } = manifest.bundle;
-      await targetStore.write(bundleName, withChecksumCheck(readBundle(signal), bundleName, bundleSha256), {}, signal);
-      writtenNames.unshift(bundleName);
-      await verifyByReadingBack({ ...readBackOptions, name: bundleName, expected: manifest.bundle });
-    }
-    options.onVerify();
-    await verifyByReadingBack({ ...readBackOptions, name, expected: { sha256 }, onBytes });
-    await putManifest(targetStore, name, manifest, signal);
-    await ensureReadme(targetStore, signal);
-  } catch (error) {
-    await deleteFailedUpload(targetStore, name, writtenNames);
-    throw error;
-  }
-}
-
-/** Rejects a manifest that belongs to another snapshot, or names another bundle. */
-function assertManifestMatchesName(name: string, { stored, bundle }: SnapshotManifest): void {
-  if (stored !== undefined && stored.name !== name) {
-    throw snapshotModifiedFailure(name, `its manifest belongs to ${stored.name}`);
-  }
-  if (bundle !== undefined && bundle.name !== recoveryBundleFileName(name)) {
-    throw snapshotModifiedFailure(name, `its manifest names the bundle ${bundle.name}`);
-  }
-}
-
-/** Passes the bytes through and throws if their checksum is wrong. That aborts the write, so the file never appears. */
-async function* withChecksumCheck(
-  bytes: AsyncIterable<Buffer>,
-  name: string,
-  sha256: string,
-): AsyncGenerator<Buffer, void, undefined> {
-  const hash = new SizeAndSha256Hasher();
-  yield* observeChunks(bytes, (chunk) => hash.update(chunk));
-  if (hash.finish().sha256 !== sha256) throw snapshotModifiedFailure(name, 'its content does not match its manifest');
-}
-
-/**
  * Refuses to encrypt a partly encrypted backup chain, as written by earlier releases. Encryption renames files, which would
  * break the references from the already encrypted backups to the unencrypted ones.
  */
@@ -389,57 +318,4 @@ async function checkBeforeCopy(
       next: advise`it was not copied; use another snapshot`,
     });
   }
-}
-
-function encryptedName(name: string, encryption: BackupEncodingOptions): string {
-  if (name.endsWith('.age')) return name;
-  return `${name.replace(/\.(zst|gz)$/, '')}${encodedFileExtension(encryption)}`;
-}
-
-/**
- * Writes an encrypted copy of a backup, with a new name and a new manifest. An increment's new manifest refers to the
- * encrypted copy of the previous backup.
- * @param options.signer signs the new manifest. Pass it only if the original's signature is valid, or we would be
- * signing unverified claims.
- * @throws {Failure} `snapshot-altered`, and the failures of `publishSnapshot`.
- */
-async function copyEncrypted(
-  targetStore: WritableStore,
-  source: Pick<SourceBackup, 'name' | 'manifest' | 'bytes'>,
-  options: Pick<PublishOptions, 'seal' | 'signer' | 'signal'> & {
-    readonly onBytes: (doneBytes: number) => void;
-    readonly onVerify: () => void;
-  },
-): Promise<PublishedSnapshot> {
-  const { seal: encryption, signer, signal, onBytes } = options;
-  const { stored, ...manifest } = source.manifest;
-  delete manifest.signature;
-  delete manifest.bundle;
-  const { increment } = manifest;
-  if (increment?.after !== undefined) {
-    manifest.increment = {
-      ...increment,
-      after: { ...increment.after, name: encryptedName(increment.after.name, encryption) },
-    };
-  }
-  let doneBytes = 0;
-  const bytes = observeChunks(source.bytes(signal), (chunk) => onBytes((doneBytes += chunk.length)));
-  const publishedSnapshot = await publishSnapshot({
-    store: targetStore,
-    name: encryptedName(source.name, encryption),
-    writeOptions: { expectedBytes: manifest.sizeBytes },
-    plain: decryptAndDecompress(bytes, { identities: [] }).bytes,
-    seal: encryption,
-    keyIndex: stored?.keyIndex && Buffer.from(stored.keyIndex.data, 'base64'),
-    describe: ({ sha256 }) => {
-      if (sha256 === manifest.sha256) return manifest;
-      throw snapshotModifiedFailure(source.name, 'its content does not match its manifest');
-    },
-    onReadBack: (readBytes) => (readBytes === 0 ? options.onVerify() : onBytes(readBytes)),
-    signer,
-    alteredReason: 'snapshot-altered-by-store',
-    signal,
-  });
-  await ensureReadme(targetStore, signal);
-  return publishedSnapshot;
 }

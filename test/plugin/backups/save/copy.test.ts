@@ -7,7 +7,7 @@ import { serializeManifest, type SnapshotManifest } from '../../../../core/data/
 import { recoveryBundleFileName, bundleSuffix, readmeName } from '../../../../core/data/snapshot/store-names.ts';
 import type { ReadRange, WriteOptions, WriteResult } from '../../../../core/backups/store/store.ts';
 import { uploadSnapshotToStore } from '../../../../plugin/backups/save/upload-to-store.ts';
-import { copySnapshotToStore } from '../../../../plugin/backups/save/run-copy.ts';
+import { copySnapshotToStore } from '../../../../plugin/backups/save/copy-backup.ts';
 import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
 import { MemoryStore } from '../../../support/suites/memory-store.ts';
 import { manifestOf, prod } from '../../repairs/restore/facts.ts';
@@ -71,11 +71,11 @@ function spoilt(how: Partial<Pick<SpoiltStore, 'alters' | 'breaksAfter' | 'keeps
 }
 
 describe('copy', () => {
-  const copy = (to: SpoiltStore, as: SnapshotManifest = manifest) =>
+  const copy = (to: SpoiltStore, as: SnapshotManifest = manifest, beforeManifest = () => Promise.resolve()) =>
     copySnapshotToStore(
       to,
       { name, manifest: as, sizeBytes: undefined, bytes: () => once(snapshotBytes), bundle: () => once(bundleBytes) },
-      { signal: new AbortController().signal, onBytes: () => undefined, onVerify: () => undefined },
+      { signal: new AbortController().signal, onBytes: () => undefined, onVerify: () => undefined, beforeManifest },
     );
 
   test('copies the snapshot, its bundle and the unchanged manifest', async () => {
@@ -115,6 +115,16 @@ describe('copy', () => {
   ])('fails and %s', async (_what, store, reason, left) => {
     await expect(copy(store)).rejects.toMatchObject(reason);
     expect(await store.names()).toEqual(left);
+  });
+
+  test('writes no manifest before its turn, and leaves no files if an earlier backup of the chain fails', async () => {
+    const store = spoilt({});
+    const failEarlier = async () => {
+      expect(await store.names()).toEqual([name, bundleName]);
+      throw new Error('the predecessor failed');
+    };
+    await expect(copy(store, manifest, failEarlier)).rejects.toThrow('the predecessor failed');
+    expect(await store.names()).toEqual([]);
   });
 
   test('does not delete existing files when the copy fails', async () => {
