@@ -204,7 +204,7 @@ function toCatalogLine(entry: CatalogEntry): CatalogLine {
       name,
       sizeBytes: entry.sizeBytes,
       modifiedAt: entry.modifiedAt.toISOString(),
-      ...omitUndefined({ archiveTier: entry.archiveTier }),
+      ...omitUndefined({ archiveTier: entry.archiveTier, restNamedUntil: entry.restNamedUntil }),
     };
     if (manifest.increment === undefined) return { line: 'snapshot', ...fileFields, manifest };
     return {

@@ -5,7 +5,13 @@
 import { Failure, isOneOf, messageOf } from '../base/errors/failure.ts';
 import type { ReadRange, StoredFile } from './store/store.ts';
 import { manifestPath, parseManifest, type SnapshotManifest } from '../data/snapshot/manifest.ts';
-import { bundleSuffix, damageMarkerSuffix, parseBackupFileName, readmeName } from '../data/snapshot/store-names.ts';
+import {
+  bundleSuffix,
+  damageMarkerSuffix,
+  parseBackupFileName,
+  parseTimeFromName,
+  readmeName,
+} from '../data/snapshot/store-names.ts';
 import { snapshotTimestampMs } from '../data/snapshot/taken-at.ts';
 
 /** The part of a store (core/backups/store/store.ts) that a catalog needs. */
@@ -24,6 +30,8 @@ export type CatalogEntry =
        * modified.
        */
       readonly isTouched?: true;
+      /** See `Listing`. Set only by `iterateSnapshots`. */
+      readonly restNamedUntil?: string | undefined;
     })
   | (IncompleteEntry & {
       readonly kind: 'incomplete';
@@ -88,10 +96,11 @@ export async function* iterateSnapshots(
   store: ListableStore,
   { signal }: { readonly signal: AbortSignal },
 ): AsyncGenerator<CatalogEntry, void, undefined> {
-  yield* readEntries(store, await listFiles(store, signal), signal, async (entry) => {
-    if (entry?.kind !== 'snapshot' || entry.archiveTier === undefined) return entry;
+  yield* readEntries(store, await listFiles(store, signal), signal, async (entry, restNamedUntilMs) => {
+    if (entry?.kind !== 'snapshot') return entry;
     const isReadable = (await whyArchived(store, entry, signal).catch(messageOf)) === undefined;
-    return isReadable ? { ...entry, archiveTier: undefined } : entry;
+    const archiveTier = isReadable ? undefined : entry.archiveTier;
+    return { ...entry, archiveTier, restNamedUntil: new Date(restNamedUntilMs).toISOString() };
   });
 }
 
@@ -105,7 +114,7 @@ async function* readEntries(
   store: ListableStore,
   files: ReadonlyMap<string, StoredFile>,
   signal: AbortSignal,
-  refine?: (entry: CatalogEntry | undefined) => Promise<CatalogEntry | undefined>,
+  refine?: (entry: CatalogEntry | undefined, restNamedUntilMs: number) => Promise<CatalogEntry | undefined>,
 ): AsyncGenerator<CatalogEntry, void, undefined> {
   releaseDeletedManifests(store.url, files);
   const unmatchedBundles = new Set([...files.keys()].filter((name) => name.endsWith(bundleSuffix)));
@@ -113,16 +122,16 @@ async function* readEntries(
   const snapshotNames = new Set(
     fileNames.map((name) => (isManifest(name, files) ? name.slice(0, -manifestSuffix.length) : name)),
   );
-  const storedTimeMsOf = (name: string) =>
-    (files.get(name) ?? files.get(manifestPath(name)))?.modifiedAt.getTime() ?? 0;
   const pendingReads: Promise<CatalogEntry | undefined>[] = [];
   const takeNextEntry = async () => {
     const entry = await pendingReads.shift();
     if (entry?.kind === 'snapshot') unmatchedBundles.delete(entry.manifest.bundle?.name ?? '');
     return entry === undefined ? [] : [entry];
   };
-  for (const name of [...snapshotNames].sort((a, b) => storedTimeMsOf(b) - storedTimeMsOf(a) || (a < b ? 1 : -1))) {
-    const pendingRead = readCatalogEntry({ store, name, files, signal }).then(refine);
+  for (const { name, restNamedUntilMs } of lastStoredFirst(snapshotNames, files)) {
+    const pendingRead = readCatalogEntry({ store, name, files, signal }).then(
+      (entry) => refine?.(entry, restNamedUntilMs) ?? entry,
+    );
     // Prevent an unhandled rejection. The error is thrown when this entry is awaited, if the caller reads that far.
     pendingRead.catch(() => undefined);
     pendingReads.push(pendingRead);
@@ -139,6 +148,20 @@ async function* readEntries(
       ...fileInfoOf(files, name),
     };
   }
+}
+
+/** Gives each name the latest time in the names after it. A name without a time counts with its file's date. */
+function lastStoredFirst(names: ReadonlySet<string>, files: ReadonlyMap<string, StoredFile>) {
+  let namedUntilMs = 0;
+  return [...names]
+    .map((name) => ({ name, storedMs: (files.get(name) ?? files.get(manifestPath(name)))?.modifiedAt.getTime() ?? 0 }))
+    .sort((a, b) => a.storedMs - b.storedMs || (a.name < b.name ? -1 : 1))
+    .map(({ name, storedMs }) => {
+      const restNamedUntilMs = namedUntilMs;
+      namedUntilMs = Math.max(namedUntilMs, parseTimeFromName(name) || storedMs);
+      return { name, restNamedUntilMs };
+    })
+    .reverse();
 }
 
 /** FILE.json is a manifest only if FILE exists or is named like a snapshot. The store may hold other JSON files. */

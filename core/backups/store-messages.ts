@@ -68,6 +68,7 @@ export const catalogLine = v.variant('line', [
     modifiedAt: isoTimeString,
     manifest: snapshotManifest,
     archiveTier: v.optional(v.string()),
+    restNamedUntil: v.optional(isoTimeString),
   }),
   /**
    * `incomplete`: the manifest is missing (the write is in progress or was interrupted), or the data file is.
@@ -84,6 +85,7 @@ export const catalogLine = v.variant('line', [
     /** True if the manifest is in an archive tier, and so could not be read. */
     isArchived: v.optional(v.boolean()),
     archiveTier: v.optional(v.string()),
+    restNamedUntil: v.optional(isoTimeString),
     /** Set if the file is really an increment. */
     increment: v.optional(snapshotManifest),
   }),

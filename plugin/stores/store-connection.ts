@@ -12,6 +12,8 @@ export type CatalogEntry =
       readonly manifest: SnapshotManifest;
       /** See `StoredFile`. */
       readonly archiveTier?: string | undefined;
+      /** See `Listing`. */
+      readonly restNamedUntil?: string | undefined;
     }
   | {
       /** `foreign`: written by another program; it can be imported. */

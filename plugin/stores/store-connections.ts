@@ -208,8 +208,10 @@ export async function openStoreDirectly(config: StoreConnectionConfig, signal: A
   let store: Store | undefined;
   try {
     store = await openStore(config, { signal, onNode: false });
-    // One entry is enough to show that the store answers.
-    for await (const file of store.list(deadline.signal)) if (file.name !== '') break;
+    // One entry is enough to show that the store answers. S3 would send a thousand, so ask it for a range without files.
+    const isS3 = parseStoreUrl(config.url).kind === 's3';
+    const noFiles = isS3 ? store.listRange?.({ from: '~~', before: '~~' }, deadline.signal) : undefined;
+    for await (const file of noFiles ?? store.list(deadline.signal)) if (file.name !== '') break;
     return store;
   } catch (error) {
     await store?.close();

@@ -56,8 +56,15 @@ export class AgentProxiedStore implements StoreConnection {
       if (line.line === 'failed') throw failureFromRecord(line.failure, this.viaNode);
       if (line.line === 'snapshot') yield { ...line, kind: 'snapshot' };
       else if (line.increment !== undefined) {
-        const { name, sizeBytes = 0, increment: manifest, modifiedAt = manifest.time, archiveTier } = line;
-        yield { kind: 'snapshot', name, sizeBytes, modifiedAt, manifest, archiveTier };
+        const {
+          name,
+          sizeBytes = 0,
+          increment: manifest,
+          modifiedAt = manifest.time,
+          archiveTier,
+          restNamedUntil,
+        } = line;
+        yield { kind: 'snapshot', name, sizeBytes, modifiedAt, manifest, archiveTier, restNamedUntil };
       } else yield { ...line, kind: line.line };
     }
     throw truncatedResponseFailure('the list of the store', this.viaNode);

@@ -2,6 +2,7 @@ import { readSnapshots, type CatalogEntry } from '../../../core/backups/catalog.
 import { listPeriod, type ListedFiles } from '../../../core/backups/list-files.ts';
 import { manifestPath } from '../../../core/data/snapshot/manifest.ts';
 import { bundleSuffix, parseBackupFileName } from '../../../core/data/snapshot/store-names.ts';
+import { nameTimeMarginMs } from '../../../core/data/snapshot/taken-at.ts';
 import type { Store } from '../../../core/backups/store/store.ts';
 import { snapshotNameOf } from '../retain.ts';
 
@@ -11,8 +12,6 @@ const minuteMs = 60_000;
  * deletes them.
  */
 const recentWindowMs = 30 * minuteMs;
-/** Start reading this long before a full backup, so that it can be compared with the preceding increment. */
-const marginMs = 10 * minuteMs;
 /** How far back to list. These periods are tried in order, until a listing includes a usable full backup. */
 const lookbackPeriodsMs = [3, 26, 8 * 24, 64 * 24].map((hours) => hours * 60 * minuteMs);
 
@@ -55,7 +54,8 @@ export async function* readRecentBackups(options: {
   const earlierStartsMs = [...lookbackPeriodsMs.map((lookbackMs) => nowMs - lookbackMs), 0].filter(
     (timeMs) => timeMs >= 0 && timeMs < (listFromMs ?? Infinity),
   );
-  let readFromMs = nowMs - recentWindowMs - marginMs;
+  // Each period begins before a full backup, so that it can be compared with the preceding increment.
+  let readFromMs = nowMs - recentWindowMs - nameTimeMarginMs;
   let periodCount = 0;
   for (const listedFromMs of listFromMs === undefined ? earlierStartsMs : [listFromMs, ...earlierStartsMs]) {
     const files = await listPeriod(fileLister, { prefixes: prefixesSince(listedFromMs), fromMs: listedFromMs }, signal);
@@ -66,12 +66,14 @@ export async function* readRecentBackups(options: {
     const bundles = [...files.values()].filter(({ name }) => name.endsWith(bundleSuffix));
     const bundleBytes = new Map(bundles.map(({ name, sizeBytes }) => [name, sizeBytes]));
     const periodStartsMs = new Set(
-      backupFiles.filter(({ kind }) => kind === 'db').map(({ timeMs }) => timeMs - marginMs),
+      backupFiles.filter(({ kind }) => kind === 'db').map(({ timeMs }) => timeMs - nameTimeMarginMs),
     );
     const untriedStartsMs = [...periodStartsMs].filter((timeMs) => timeMs >= listedFromMs && timeMs < readFromMs);
     untriedStartsMs.sort((a, b) => b - a);
     const readPeriod = async (fromMs: number): Promise<RecentBackups> => {
-      const firstFullFiles = backupFiles.filter(({ kind, timeMs }) => kind === 'db' && timeMs === fromMs + marginMs);
+      const firstFullFiles = backupFiles.filter(
+        ({ kind, timeMs }) => kind === 'db' && timeMs === fromMs + nameTimeMarginMs,
+      );
       const storedFromMs =
         firstFullFiles.length === 0 ? fromMs : Math.max(...firstFullFiles.map(({ file }) => file.modifiedAt.getTime()));
       const recentlyStoredNames = new Set(

@@ -41,7 +41,7 @@ export async function findBackupToDrill(
     // Keep reading unless the choice is certain. Unread backups could complete a broken chain, or have more data than
     // an unconfirmed backup.
     if (target === undefined || hasBrokenChain || !isQuorumConfirmed(target.entry.manifest)) continue;
-    const listing = { store: store.url, node, listedUntil: entry.modifiedAt };
+    const listing = { store: store.url, node, listedUntil: entry.modifiedAt, restNamedUntil: entry.restNamedUntil };
     if (isNewestOfListing(target.entry, listing, owner.history)) return target;
   }
   const { target, skipped } = chooseTarget(entries, owner);

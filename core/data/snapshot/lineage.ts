@@ -7,7 +7,7 @@ import { omitUndefined } from '../../base/encoding/defined.ts';
 import { isoTimeString, nonNegativeInt } from '../../base/protocol/values.ts';
 import { answer, answerId, mergeAnswers } from './answers.ts';
 import { lastNumbers, type BackupLineage, type SnapshotManifest, type NamedBackup } from './manifest.ts';
-import { clockSkewToleranceMs, maxSnapshotTimestampMs, snapshotTimestampMs } from './taken-at.ts';
+import { clockSkewToleranceMs, maxSnapshotTimestampMs, nameTimeMarginMs, snapshotTimestampMs } from './taken-at.ts';
 
 type LastNumbers = BackupLineage['ancestors'];
 
@@ -329,21 +329,33 @@ export function sortByHistory<Entry extends ListedBackup>(entries: readonly Entr
     );
 }
 
+/** How far a listing has got. It begins with the file that was stored last. */
+export interface Listing extends Pick<BackupSeries, 'store' | 'node'> {
+  /** When the last listed file was stored. */
+  readonly listedUntil: Date | string;
+  /** The latest time in the names of the remaining files. A name without a time counts with its file's date. */
+  readonly restNamedUntil?: string | undefined;
+}
+
 /**
- * Whether a newest-first listing can stop at `listedUntil`, because no remaining backup can be newer than
- * `newestBackup`. File times in a directory store come from the writer's clock and may be wrong, so the listing must
- * also have reached the last backup that the agents wrote there.
+ * Whether a listing can stop, because no remaining backup can be newer than `newestBackup`. Usually the files' dates show
+ * that. In a store that was copied, all dates are recent, and only the names can show it. Both may come from a wrong
+ * clock, so the listing must also have reached the last backup that the agents wrote there.
  */
 export function isNewestOfListing(
-  newestBackup: ListedBackup,
-  { store, node, listedUntil }: Pick<BackupSeries, 'store' | 'node'> & { readonly listedUntil: Date | string },
-  { heads }: BackupHistory,
+  { manifest, modifiedAt }: ListedBackup,
+  { store, node, listedUntil, restNamedUntil }: Listing,
+  history: BackupHistory,
 ): boolean {
-  if (snapshotTimestampMs(newestBackup.manifest, newestBackup.modifiedAt) <= maxSnapshotTimestampMs(listedUntil)) {
-    return false;
-  }
-  const lastHead = heads.find((head) => head.store === store && (head.node ?? node) === node);
-  return newestBackup.manifest.lineage === undefined || newestBackup.manifest.lineage.number >= (lastHead?.number ?? 0);
+  const takenMs = snapshotTimestampMs(manifest, modifiedAt);
+  const lastHead = history.heads.find((head) => head.store === store && (head.node ?? node) === node);
+  const { number } = manifest.lineage ?? {};
+  if (takenMs > maxSnapshotTimestampMs(listedUntil)) return (number ?? Infinity) >= (lastHead?.number ?? 0);
+  // Like the agents' check, read everything that was stored since, whatever its name says.
+  if (restNamedUntil === undefined || new Date(listedUntil) >= new Date(modifiedAt)) return false;
+  // If the agents never wrote to this store, any of their backups may have been copied to it.
+  const lastNumber = lastHead?.number ?? nextBackupNumber(history) - 1;
+  return (number ?? -1) >= lastNumber && takenMs > Date.parse(restNamedUntil) + nameTimeMarginMs;
 }
 
 function seriesKey({ store, node, schedule, isIncrement }: BackupSeries): string {

@@ -25,3 +25,6 @@ export function maxSnapshotTimestampMs(storedAt: Date | string): number {
   // If the store reports no time, `storedAt` is the 1970 epoch, and there is no upper bound.
   return storedMs > 0 ? storedMs + storeTimeToleranceMs : Infinity;
 }
+
+/** How far before a backup the search by name begins. A name has the time at which its backup began, by its node's clock. */
+export const nameTimeMarginMs = 10 * 60_000;

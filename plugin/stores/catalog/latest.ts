@@ -390,7 +390,11 @@ function noSnapshotOfClusterFailure(
 export function createLatestFoundPredicate(options: LatestOptions): (entries: Catalog['entries']) => boolean {
   const { cluster, differentCluster, beforeMs = Infinity, trust } = options;
   const isCounted = ({ manifest }: StoredBackupChainFile) => whyNotCounted(manifest, cluster, trust) === undefined;
+  // The agents vouch for the names only if all of them answer, and only about their last backup.
+  const trustsNames =
+    cluster?.history !== undefined && beforeMs === Infinity && (cluster.silentNodes ?? []).length === 0;
   let newest: Candidate | undefined;
+  let followChainAt = 0;
   return (entries) => {
     const [last] = entries.slice(-1);
     // If the cluster is unknown, only the full listing shows whether the store has backups of several clusters.
@@ -407,13 +411,25 @@ export function createLatestFoundPredicate(options: LatestOptions): (entries: Ca
     // Machines that were reverted to an earlier state have no record of their later backups. Only the full listing
     // shows whether those are still unexplained.
     if (cluster.history?.foundLaterAt !== undefined) return false;
-    const listing = { store: store.url, node: store.node, listedUntil: entry.modifiedAt ?? new Date(0) };
+    const restNamedUntil = trustsNames && entry.kind === 'snapshot' ? entry.restNamedUntil : undefined;
+    const listing = {
+      store: store.url,
+      node: store.node,
+      listedUntil: entry.modifiedAt ?? new Date(0),
+      restNamedUntil,
+    };
     const history = beforeMs === Infinity ? cluster.history : undefined;
     if (!isNewestOfListing(newest, listing, history ?? emptyHistory)) return false;
     // A snapshot of a cut-off member must be compared with all the others.
     if (!isQuorumConfirmed(newest.manifest)) return false;
+    // Following a long chain again after each of its increments would take quadratic time.
+    const isFull = entry.kind === 'snapshot' && entry.manifest.increment === undefined;
+    if (!isFull && entries.length < followChainAt) return false;
     const links = createBackupChainLookup(entries)(newest);
-    if ('why' in links || !links.every(isCounted)) return false;
+    if ('why' in links || !links.every(isCounted)) {
+      followChainAt = entries.length * 1.25;
+      return false;
+    }
     const largerBackupName = links[0]?.manifest.holdsLess?.than;
     return largerBackupName === undefined || entries.some((entry) => entry.entry.name === largerBackupName);
   };

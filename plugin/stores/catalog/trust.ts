@@ -51,8 +51,14 @@ export interface TrustAnchors extends Pick<SignatureChecker, 'mayBeOutdated'> {
  */
 export async function createSignatureChecker(storeContext: StoreContext): Promise<SignatureChecker> {
   const trustAnchors = await loadTrustAnchors(storeContext);
+  // Choosing and opening a backup asks about each manifest of its chain several times.
+  const verdicts = new WeakMap<SnapshotManifest, SignatureVerdict>();
   return {
-    check: (manifest) => signatureVerdictOf(manifest, trustAnchors),
+    check: (manifest) => {
+      const verdict = verdicts.get(manifest) ?? signatureVerdictOf(manifest, trustAnchors);
+      verdicts.set(manifest, verdict);
+      return verdict;
+    },
     isKnown: trustAnchors.authority !== undefined,
     mayBeOutdated: trustAnchors.mayBeOutdated,
   };
