@@ -9,6 +9,7 @@ import { installAgents, onFreshLab, typed } from './lab-bench.ts';
 import { measureLargeCluster } from './large-cluster.ts';
 import { measureLists } from './lists.ts';
 import { openLocalBench } from './local-bench.ts';
+import { measureMany } from './many.ts';
 import { measureRecover } from './recover.ts';
 import { measureRescue } from './rescue.ts';
 import { measureRestore } from './restore.ts';
@@ -17,7 +18,9 @@ import { measureScale } from './scale.ts';
 import { measureSnapshotRead } from './snapshot-read.ts';
 
 /** In the order of the page. */
-export const parts: readonly string[] = 'restore rescue recover backup read lists everyday idle large scale'.split(' ');
+export const parts: readonly string[] = 'restore rescue recover backup read many lists everyday idle large scale'.split(
+  ' ',
+);
 
 /**
  * @param builds each opens an empty working directory for one build of the product, and deletes it on disposal. A part
@@ -69,6 +72,7 @@ export async function measureParts(
     await measure('backup', measureBackup, local);
     await measure('read', measureSnapshotRead, local);
   });
+  await alone('many', measureMany);
   await alone('lists', measureLists);
   await alone('large', measureLargeCluster);
   await alone('scale', measureScale);
