@@ -2,7 +2,8 @@
  * Fills etcd to a given database size through its API. The data is incompressible random bytes, the history of a busy
  * Kubernetes cluster, or the objects of a large one. The same seed gives the same data.
  */
-import type { ClientHttp2Session } from 'node:http2';
+import { once } from 'node:events';
+import { constants, type ClientHttp2Session } from 'node:http2';
 import { buffer } from 'node:stream/consumers';
 import { beginCall, openSession, waitForCallStatus } from '../../core/cluster/grpc/session.ts';
 import type { GrpcTarget } from '../../core/cluster/grpc/session.ts';
@@ -76,11 +77,10 @@ async function growTo(options: Growth, writes: Iterator<Write, never>): Promise<
   for (;;) {
     options.signal?.throwIfAborted();
     if (sinceLook >= lookEveryBytes) {
+      await Promise.all(running);
+      await etcd.commit();
       const sizeBytes = await etcd.databaseBytes();
-      if (sizeBytes >= options.databaseBytes) {
-        await Promise.all(running);
-        return await etcd.databaseBytes();
-      }
+      if (sizeBytes >= options.databaseBytes) return sizeBytes;
       sinceLook = 0;
     }
     const request = transactions.next();
@@ -179,6 +179,16 @@ export class RawEtcd implements Disposable {
     const revision = revisionOf(await this.call('KV/DeleteRange', new ProtobufWriter().text(1, key).take()));
     // CompactionRequest: revision 1, physical 2.
     await this.call('KV/Compact', new ProtobufWriter().number(1, revision).number(2, 1).take());
+  }
+
+  /**
+   * Makes etcd commit its writes, which it does before each snapshot. Until then, the size that it reports lacks the
+   * writes of up to 100 ms, which are tens of megabytes on a fast machine.
+   */
+  async commit(): Promise<void> {
+    const stream = beginCall(this.#session, '/etcdserverpb.Maintenance/Snapshot', Buffer.alloc(0));
+    await Promise.race([once(stream, 'data'), waitForCallStatus(stream)]);
+    stream.close(constants.NGHTTP2_CANCEL);
   }
 
   async databaseBytes(): Promise<number> {

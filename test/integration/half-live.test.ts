@@ -24,6 +24,8 @@ testAll(
       etcdDirectory,
       members: 1,
       withoutAgents: true,
+      // Commits then lag as far behind the writes as on the fastest machine.
+      etcdFlags: ['--backend-batch-interval=1h'],
     });
     const etcd = { url: cluster.member('n1').clientUrl, credentials: {} };
     const etcdctl = (...argv: string[]) => run([join(etcdDirectory, 'etcdctl'), `--endpoints=${etcd.url}`, ...argv]);
