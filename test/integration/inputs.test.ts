@@ -113,7 +113,7 @@ describe('snapshots', () => {
   });
 
   testRows({
-    usual: [['a truncated xz file', 'cut.db.xz', 1, 'cut off']],
+    usual: [['a truncated xz file', 'cut.db.xz', 1, 'cut.db.xz: the file is damaged\n  why   xz: the data is cut off']],
     others: [
       ['an empty directory', 'empty', 1, 'without an etcd database'],
       ['empty standard input', '-', 1, 'it is empty'],

@@ -32,6 +32,18 @@ test('an API server without kube-system counts as one that cannot serve', async 
   expect(isNoResponseFailure(error)).toBe(true);
 });
 
+test('says why the agent of a node that has just returned is not ready', async () => {
+  const metadata = { name: 'cp1' };
+  const pod = { metadata, spec: { nodeName: 'cp1' }, status: { phase: 'Running' } };
+  const cluster = await discover((url) => [
+    200,
+    JSON.stringify({ items: [url.includes('/pods') ? pod : { metadata }] }),
+  ]);
+  expect(cluster).toMatchObject({
+    nodes: [{ agent: { reason: expect.stringContaining('not marked it as ready yet') } }],
+  });
+});
+
 async function discover(answer: (url: string) => readonly [status: number, body: string]): Promise<unknown> {
   const server = createServer(({ url = '' }, response) => {
     const [status, body] = answer(url);
