@@ -16,7 +16,10 @@ import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 import { startSftp, type SftpServer } from '../stores/sftp-server.ts';
 
 const rounds = Array.from({ length: 10 }, (_, index) => index + 1);
+const measuredRounds = [5, 10];
 const tickMs = 10_000;
+const restMs = 60_000;
+const sampleCount = 15;
 
 interface Usage {
   readonly signals: number;
@@ -30,7 +33,7 @@ let cluster: LocalCluster;
 let aheadMs = 0;
 let storedRevision = 0;
 const seen = { backups: new Set<string>(), increments: new Set<string>(), onNodes: new Set<string>() };
-/** For each round, the usage of each agent. */
+/** For each measured round, the usage of each agent. */
 const usages: Usage[][] = [];
 const sftpFolder = () => join(server.files, 'backups');
 const nodeFolder = () => join(work, 'disk');
@@ -70,6 +73,23 @@ function askAgents(path: string): Promise<Usage[]> {
   );
 }
 
+/**
+ * Measures the agents at rest. For about a minute of real time, a heap holds remains of recent jobs, so without the pause
+ * it would vary by over 1 MB with the machine's speed. Jobs still run now and then, so the lowest figures count.
+ */
+async function measureAtRest(): Promise<Usage[]> {
+  await sleep(restMs);
+  const samples: Usage[][] = [];
+  while (samples.length < sampleCount) {
+    await sleep(1_000);
+    samples.push(await askAgents('/measure'));
+  }
+  return cluster.members.map((_, agent) => {
+    const lowest = (what: keyof Usage) => Math.min(...samples.map((usage) => usage[agent]?.[what] ?? NaN));
+    return { signals: lowest('signals'), heapBytes: lowest('heapBytes'), descriptors: lowest('descriptors') };
+  });
+}
+
 const listManifests = (folder: string) => readdirSync(folder).filter((name) => /^[^.].*\.json$/.test(name));
 
 function countNewFiles(): void {
@@ -100,11 +120,12 @@ test.each(rounds)(
   'round %d: takes 30 backups and 200 increments, and deletes the old ones',
   async (round) => {
     while (seen.backups.size < 30 * round || seen.increments.size < 200 * round) await playTick();
-    await sleep(2_000);
-    usages.push(await askAgents('/measure'));
-    process.stdout.write(
-      `${seen.backups.size} backups, ${seen.increments.size} increments: ${JSON.stringify(usages.at(-1))}\n`,
-    );
+    if (measuredRounds.includes(round)) {
+      usages.push(await measureAtRest());
+      process.stdout.write(
+        `${seen.backups.size} backups, ${seen.increments.size} increments: ${JSON.stringify(usages.at(-1))}\n`,
+      );
+    }
     expect(listManifests(sftpFolder()).length).toBeLessThan(10);
   },
   340_000,
@@ -114,10 +135,9 @@ test.each([
   ['descriptors', 3],
   ['signals', 30],
   ['heapBytes', 1024 * 1024],
-] as const)('%s grow by less than %d from the third round to the last', (what, limit) => {
+] as const)('%s grow by less than %d in the last five rounds', (what, limit) => {
   for (const agent of cluster.members.keys()) {
-    // A backup may be running during a measurement, so take the lowest of three.
-    const lowest = (some: Usage[][]) => Math.min(...some.map((usage) => usage[agent]?.[what] ?? NaN));
-    expect(lowest(usages.slice(-3)) - lowest(usages.slice(2, 5))).toBeLessThan(limit);
+    const [before = NaN, after = NaN] = usages.map((usage) => usage[agent]?.[what]);
+    expect(after - before).toBeLessThan(limit);
   }
 });
