@@ -222,7 +222,6 @@ export async function* readCurrentPages(
       ),
       fullRange.end,
     );
-    if (range !== undefined && range.end.compare(fullRange.end) > 0) range = { from: range.from, end: fullRange.end };
   }
 }
 

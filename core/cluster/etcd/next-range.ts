@@ -29,18 +29,24 @@ export interface KeyPageSummary {
  * remain, we narrow the range to the last key's prefix, up to the first byte where the page's keys differ. Once that
  * range is done, we widen it by one byte at a time.
  * @param page the range's latest page, or undefined if the range was empty.
+ * @param listingEnd the end of the whole listing. No range goes beyond it.
  */
 export function nextPageKeyRange(
   { end }: KeyRange,
   page: KeyPageSummary | undefined,
   listingEnd: Buffer = zeroByte,
 ): KeyRange | undefined {
+  const endOf = (prefix: Buffer) => {
+    const prefixEnd = prefixRangeEnd(prefix);
+    const isBeyond = !listingEnd.equals(zeroByte) && (prefixEnd.equals(zeroByte) || prefixEnd.compare(listingEnd) > 0);
+    return isBeyond ? listingEnd : prefixEnd;
+  };
   if (page !== undefined && page.remainingKeys > 0) {
     const from = Buffer.concat([page.last, zeroByte]);
     if (page.remainingKeys <= maxRemainingKeys) return { from, end };
-    return { from, end: prefixRangeEnd(page.last.subarray(0, commonPrefixLength(page.first, page.last) + 1)) };
+    return { from, end: endOf(page.last.subarray(0, commonPrefixLength(page.first, page.last) + 1)) };
   }
-  return end.equals(listingEnd) ? undefined : { from: end, end: prefixRangeEnd(end.subarray(0, -1)) };
+  return end.equals(listingEnd) ? undefined : { from: end, end: endOf(end.subarray(0, -1)) };
 }
 
 /** The exclusive end of the range of keys with this prefix. */

@@ -8,10 +8,12 @@ import { etcdVersionHasBehavior } from '../../../core/base/versions/etcd-version
 import {
   callDirectly,
   watchDirectly,
+  type DirectReply,
   type KeyValue,
   type WatchReply,
 } from '../../../core/cluster/etcd/direct-client.ts';
-import { rangeForKeyOrPrefix } from '../../../core/cluster/etcd/next-range.ts';
+import type { KeyRange } from '../../../core/cluster/etcd/member-client.ts';
+import { nextPageKeyRange, rangeForKeyOrPrefix } from '../../../core/cluster/etcd/next-range.ts';
 import { GrpcError, grpcStatus } from '../../../core/cluster/grpc/session.ts';
 import {
   formatFields,
@@ -28,7 +30,6 @@ import { badChoiceFailure, parseInteger } from './command-line.ts';
 
 const zeroByte = Buffer.from([0]);
 const newline = Buffer.from('\n');
-/** etcd counts the remaining keys for each page, so smaller pages would slow a long listing down. */
 const keysPerPage = 2_000n;
 const rewatchMs = 500;
 const timeToCancelMs = 2_000;
@@ -98,23 +99,45 @@ async function* formatListing(call: EtcdctlCall): AsyncGenerator<Buffer | string
   const style = await call.fieldStyleOf(target.member);
   const read = (changes: object) =>
     callDirectly(target, 'KV.Range', { ...request, limit: String(isPaged ? keysPerPage : limit), ...changes });
-  let page = await read({});
-  const { header, count } = page;
+  const firstPage = await read({});
+  const { header, count } = firstPage;
   const revision = BigInt(request.revision) > 0n ? request.revision : String(header.revision);
   if (format === 'fields') yield formatFields(headerFields(header), style);
   if (format === 'json') yield `{"header":${jsonText(protoJson(header))}`;
-  const hasKeys = page.kvs.length > 0;
-  for (let separator = ',"kvs":['; page.kvs.length > 0; separator = ',') {
-    yield format === 'json'
-      ? separator + jsonText(page.kvs.map(protoJson)).slice(1, -1)
-      : formatPairs(call, style, page.kvs);
-    if (!isPaged || !page.more) break;
-    page = await read({ key: Buffer.concat([page.kvs.at(-1)?.key ?? zeroByte, zeroByte]), revision });
+  const hasKeys = firstPage.kvs.length > 0;
+  const pages =
+    isPaged && firstPage.more && request.range_end !== undefined
+      ? readPages(firstPage, { from: request.key, end: request.range_end }, ({ from, end }) =>
+          read({ key: from, range_end: end, revision }),
+        )
+      : [firstPage];
+  let separator = ',"kvs":[';
+  for await (const { kvs } of pages) {
+    if (kvs.length === 0) continue;
+    yield format === 'json' ? separator + jsonText(kvs.map(protoJson)).slice(1, -1) : formatPairs(call, style, kvs);
+    separator = ',';
   }
-  const { more } = page;
+  const more = !isPaged && firstPage.more;
   if (format === 'fields') yield formatFields(Object.entries({ More: more, Count: count }), style);
   const ending = [hasKeys ? ']' : '', more ? ',"more":true' : '', count > 0n ? `,"count":${count}` : ''];
   if (format === 'json') yield `${ending.join('')}}\n`;
+}
+
+type Page = DirectReply<'KV.Range'>;
+
+/** Yields the first page and all that follow. Some may be empty. */
+async function* readPages(
+  firstPage: Page,
+  fullRange: KeyRange,
+  read: (range: KeyRange) => Promise<Page>,
+): AsyncGenerator<Page, void, undefined> {
+  for (let range: KeyRange | undefined = fullRange; range !== undefined;) {
+    const page: Page = range === fullRange ? firstPage : await read(range);
+    yield page;
+    const [first, last] = [page.kvs[0]?.key, page.kvs.at(-1)?.key];
+    const remainingKeys = page.more ? Math.max(1, Number(page.count) - page.kvs.length) : 0;
+    range = nextPageKeyRange(range, first && last && { first, last, remainingKeys }, fullRange.end);
+  }
 }
 
 export async function put(call: EtcdctlCall): Promise<void> {

@@ -27,9 +27,9 @@ function placeOf(keys: readonly Buffer[], key: Buffer): number {
   return low;
 }
 
-function listed(keys: readonly Buffer[], limit: number) {
+function listed(keys: readonly Buffer[], limit: number, fullRange: KeyRange = start) {
   const all = { found: [] as Buffer[], wentOver: 0, pages: 0 };
-  for (let range: KeyRange | undefined = start; range !== undefined;) {
+  for (let range: KeyRange | undefined = fullRange; range !== undefined;) {
     const { found, left: remainingKeys } = page(keys, range, limit);
     all.found.push(...found);
     all.wentOver += found.length + remainingKeys;
@@ -39,6 +39,7 @@ function listed(keys: readonly Buffer[], limit: number) {
     range = nextPageKeyRange(
       range,
       first === undefined || last === undefined ? undefined : { first, last, remainingKeys },
+      fullRange.end,
     );
   }
   return all;
@@ -75,6 +76,14 @@ test("paging through etcd's keys returns every key once, in order", () => {
     fc.property(names, (few) => meetsAll([...new Set([...few, ...much])], 500)),
     { numRuns: runs(15) },
   );
+});
+
+test.each(['a/95', 'b', '\u00ff\u00ff5'])('paging stops at the end of a range that ends at %j', (end) => {
+  const keys = sorted(
+    ['a/', '\u00ff\u00ff'].flatMap((prefix) => Array.from({ length: 10_000 }, (_, at) => `${prefix}${at}`)),
+  );
+  const range = { from: Buffer.from('a'), end: Buffer.from(end, 'latin1') };
+  expect(inHex(listed(keys, 500, range).found)).toBe(inHex(keys.filter((key) => key.compare(range.end) < 0)));
 });
 
 test.each([
