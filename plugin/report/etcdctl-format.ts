@@ -150,18 +150,21 @@ export function memberListResult(header: ReplyHeader, members: readonly ListedMe
   return { json, columns: memberColumns, rows: members, fields: [...headerFields(header), ...fields] };
 }
 
-const goEscapes = new Map(
-  Object.entries({
-    '\x07': 'a',
-    '\b': 'b',
-    '\f': 'f',
-    '\n': 'n',
-    '\r': 'r',
-    '\t': 't',
-    '\v': 'v',
-    '"': '"',
-    '\\': '\\',
-  }),
+const namedEscapes: Readonly<Record<string, string>> = {
+  '\x07': String.raw`\a`,
+  '\b': String.raw`\b`,
+  '\f': String.raw`\f`,
+  '\n': String.raw`\n`,
+  '\r': String.raw`\r`,
+  '\t': String.raw`\t`,
+  '\v': String.raw`\v`,
+  '"': String.raw`\"`,
+  '\\': String.raw`\\`,
+};
+/** Go's escape for each byte. A stored object has hundreds of bytes that need one. */
+const byteEscapes = Array.from(
+  { length: 256 },
+  (_, byte) => namedEscapes[String.fromCharCode(byte)] ?? `\\x${byte.toString(16).padStart(2, '0')}`,
 );
 /** In latin1: what may be one character in UTF-8, or a single byte that needs an escape. */
 const specialBytesPattern = /[\xc2-\xdf][\x80-\xbf]|[\xe0-\xef][\x80-\xbf]{2}|[\xf0-\xf4][\x80-\xbf]{3}|[^ -~]|["\\]/g;
@@ -169,9 +172,9 @@ const specialBytesPattern = /[\xc2-\xdf][\x80-\xbf]|[\xe0-\xef][\x80-\xbf]{2}|[\
 /** Quotes text or bytes as Go's `%q` does. */
 export function goQuote(content: string | Buffer): string {
   const escape = (match: string) => {
-    if (goEscapes.has(match)) return `\\${goEscapes.get(match) ?? ''}`;
+    if (match.length === 1) return byteEscapes[match.charCodeAt(0)] ?? '';
     const bytes = Buffer.from(match, 'latin1');
-    if (bytes.length === 1 || !isUtf8(bytes)) return hexEscapes(bytes);
+    if (!isUtf8(bytes)) return hexEscapes(bytes);
     const character = bytes.toString();
     if (/[\p{L}\p{M}\p{N}\p{P}\p{S}]/u.test(character)) return character;
     const code = (character.codePointAt(0) ?? 0).toString(16);
