@@ -14,7 +14,7 @@ const syntaxPattern = /^(?:[\s,[\]{}#&*!|>'"%@`]|[?-](?: |$)|---|\.\.\.)|: | #|[
 const keywordPattern = /^(?:(?:y|n|yes|no|on|off|true|false|null|~|<<|=)$|\d{4}-\d\d?-\d\d?(?:$|[t ]))/i;
 /** Numbers in any base, including 60 (`1:20`). Parsers ignore underscores in them. */
 const numberPattern =
-  /^[-+]?_*(?:0_*[box][-+\da-f_]+|(?:\d[\d_]*(?::[0-5]?\d)*)?(?:\.[\d_]*)?(?:e[-+_]*\d[\d_]*)?|\.inf|\.nan)$/i;
+  /^[-+]?_*(?:0_*[box](?:_*[-+])?[\da-f_]+|(?:\d[\d_]*(?::[0-5]?\d)*)?(?:\.[\d_]*)?(?:e[-+_]*\d[\d_]*)?|\.inf|\.nan)$/i;
 /** Parsers lose or reject a block's white space if it is all of the text or of the last line, or a leading tab. */
 const unfitForBlockPattern = /^\s*(?:\t|$)|\n[\t ]+$/;
 /** Parsers look only 1,024 bytes ahead for a key's colon, and a character takes up to three. */
