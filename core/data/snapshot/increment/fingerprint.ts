@@ -2,8 +2,9 @@
  * Tells whether two backups, or a backup and etcd, share the same history. Comparing revisions and cluster IDs isn't
  * enough, because a restore without a revision bump reuses both.
  */
-import { createHash } from 'node:crypto';
+import { createHash, hash } from 'node:crypto';
 import type { Database } from '../../bbolt/database.ts';
+import { scanLeaves } from '../../bbolt/scan.ts';
 import { KeyValueParser } from '../../database/key-value.ts';
 import { mainRevision, revisionKeyBytes, revisionKey } from '../../database/revision.ts';
 import type { SnapshotSummary } from '../../database/summary.ts';
@@ -40,48 +41,51 @@ export async function computeHistoryFingerprint(
   const { revision, compacted, from = 0 } = range;
   if (compacted > revision) return {};
   const start = revisionKey(Math.max(from, revision - recentRevisionCount + 1));
-  const putHashesByKey = new Map<string, Buffer>();
+  const putHashesByKey = new Map<string, string>();
   const deletionGroupHashes = Array.from({ length: groupCount }, () => createHash('sha256'));
   const record = new KeyValueParser();
-  let lastPutHash: Buffer | undefined;
+  let lastPutHash: string | undefined;
   const bucket = await database.bucket('key');
-  search: for await (const { page, first } of bucket?.leaves(start) ?? []) {
-    for (let index = first; index < page.count; index += 1) {
-      const age = revision - mainRevision(page.bytes, page.keyStart(index), page.keyEnd(index));
-      if (age < 0) break search;
-      if (!record.parse(page.bytes, page.keyEnd(index), page.valueEnd(index))) {
-        throw page.damageAt(index, 'its value is not a KeyValue');
-      }
-      const key = page.bytes.toString('latin1', record.keyStart, record.keyEnd);
-      // Delete first, so that the map stays in the order of the revisions.
-      putHashesByKey.delete(key);
-      if (page.keyEnd(index) - page.keyStart(index) === revisionKeyBytes) {
-        const hash = createHash('sha256').update(page.value(index)).digest();
-        putHashesByKey.set(key, hash);
-        if (age === 0) lastPutHash = hash;
-      } else {
-        deletionGroupHashes[32 - Math.clz32(age)]?.update(
-          page.bytes.subarray(page.keyStart(index), page.valueEnd(index)),
-        );
+  // With large transactions, these revisions can take a hundred megabytes. A scan reads them into reused buffers.
+  search: for await (const pages of bucket === undefined ? [] : scanLeaves(database.pages, bucket, { from: start })) {
+    for (const page of pages) {
+      for (let index = page.lowerBound(start); index < page.count; index += 1) {
+        const age = revision - mainRevision(page.bytes, page.keyStart(index), page.keyEnd(index));
+        if (age < 0) break search;
+        if (!record.parse(page.bytes, page.keyEnd(index), page.valueEnd(index))) {
+          throw page.damageAt(index, 'its value is not a KeyValue');
+        }
+        const key = page.bytes.toString('latin1', record.keyStart, record.keyEnd);
+        // Delete first, so that the map stays in the order of the revisions.
+        putHashesByKey.delete(key);
+        if (page.keyEnd(index) - page.keyStart(index) === revisionKeyBytes) {
+          const putHash = hash('sha256', page.value(index));
+          putHashesByKey.set(key, putHash);
+          if (age === 0) lastPutHash = putHash;
+        } else {
+          deletionGroupHashes[32 - Math.clz32(age)]?.update(
+            page.bytes.subarray(page.keyStart(index), page.valueEnd(index)),
+          );
+        }
       }
     }
   }
   const putsHash = createHash('sha256');
-  for (const hash of putHashesByKey.values()) putsHash.update(hash);
+  for (const putHash of putHashesByKey.values()) putsHash.update(putHash, 'hex');
   const uncompactedGroups = deletionGroupHashes.filter(
     (_, group) => compacted === 0 || revision - 2 ** group >= compacted,
   );
   return {
-    ...(lastPutHash && { lastRecord: shortHash(lastPutHash) }),
+    ...(lastPutHash !== undefined && { lastRecord: shortHash(lastPutHash) }),
     recentWrites: {
-      puts: shortHash(putsHash.digest()),
-      deletions: uncompactedGroups.map((group) => shortHash(group.digest())).join(''),
+      puts: shortHash(putsHash.digest('hex')),
+      deletions: uncompactedGroups.map((group) => shortHash(group.digest('hex'))).join(''),
     },
   };
 }
 
-function shortHash(hash: Buffer): string {
-  return hash.toString('hex').slice(0, hashDigits);
+function shortHash(hexDigits: string): string {
+  return hexDigits.slice(0, hashDigits);
 }
 
 /**
