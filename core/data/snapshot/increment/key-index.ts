@@ -26,15 +26,15 @@ export class KeyIndex {
 
   /** @param key in latin1. */
   add(key: string, isDeletion: boolean): void {
-    const terms = key.split('/');
+    // A full backup adds every key of every revision, so don't allocate the segments.
+    for (let start = 0, end = 0; end <= key.length; end++) {
+      if (end < key.length && key[end] !== '/') continue;
+      this.#addTerm(hashTerm(key, start, end));
+      start = end + 1;
+    }
     // Ignore deleted events and leases. Events expire constantly, so otherwise every increment would be marked as
     // having deletions.
-    if (isDeletion && !isEventOrLease(parseObjectKey(key))) terms.push(deletionTerm);
-    for (const term of terms) {
-      for (const bit of bitPositionsOf(term, this.#bits.length)) {
-        this.#bits[bit >>> 3] = (this.#bits[bit >>> 3] ?? 0) | (1 << (bit & 7));
-      }
-    }
+    if (isDeletion && !isEventOrLease(parseObjectKey(key))) this.#addTerm(hashTerm(deletionTerm));
   }
 
   /** Whether a changed key may contain this path segment, or this sequence of segments. A false result is certain. */
@@ -57,28 +57,37 @@ export class KeyIndex {
     }
   }
 
+  #addTerm(termHash: number): void {
+    const bits = this.#bits;
+    for (let number = 1; number <= bitsPerTerm; number++) {
+      const bit = bitPositionOf(termHash, number, bits.length);
+      bits[bit >>> 3] = (bits[bit >>> 3] ?? 0) | (1 << (bit & 7));
+    }
+  }
+
   #has(term: string): boolean {
-    return bitPositionsOf(term, this.#bits.length).every(
-      (bit) => ((this.#bits[bit >>> 3] ?? 0) & (1 << (bit & 7))) !== 0,
-    );
+    const termHash = hashTerm(term);
+    for (let number = 1; number <= bitsPerTerm; number++) {
+      const bit = bitPositionOf(termHash, number, this.#bits.length);
+      if (((this.#bits[bit >>> 3] ?? 0) & (1 << (bit & 7))) === 0) return false;
+    }
+    return true;
   }
 }
 
-/**
- * Computes a term's bit positions, by hashing with FNV-1a and applying MurmurHash3's finalizer for each position. Never
- * change this function, because stored indexes depend on it.
- */
-function bitPositionsOf(term: string, sizeBytes: number): number[] {
-  let hash = 0x811c_9dc5;
-  for (let index = 0; index < term.length; index++) hash = Math.imul(hash ^ term.charCodeAt(index), 0x0100_0193);
-  const positions: number[] = [];
-  while (positions.length < bitsPerTerm) {
-    hash = (hash + 0x9e37_79b9) | 0;
-    let mixed = Math.imul(hash ^ (hash >>> 16), 0x85eb_ca6b);
-    mixed = Math.imul(mixed ^ (mixed >>> 13), 0xc2b2_ae35);
-    positions.push((mixed ^ (mixed >>> 16)) & (sizeBytes * 8 - 1));
-  }
-  return positions;
+/** FNV-1a. Never change this function, because stored indexes depend on it. */
+function hashTerm(text: string, start = 0, end = text.length): number {
+  let hash = 0x811c_9dc5 | 0;
+  for (let index = start; index < end; index++) hash = Math.imul(hash ^ text.charCodeAt(index), 0x0100_0193);
+  return hash;
+}
+
+/** Derives one of a term's bits with MurmurHash3's finalizer. Stored indexes depend on this function too. */
+function bitPositionOf(termHash: number, number: number, sizeBytes: number): number {
+  const seed = (termHash + Math.imul(number, 0x9e37_79b9)) | 0;
+  let mixed = Math.imul(seed ^ (seed >>> 16), 0x85eb_ca6b);
+  mixed = Math.imul(mixed ^ (mixed >>> 13), 0xc2b2_ae35);
+  return (mixed ^ (mixed >>> 16)) & (sizeBytes * 8 - 1);
 }
 
 function densityOf(bits: Uint8Array): number {
