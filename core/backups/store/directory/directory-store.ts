@@ -4,6 +4,7 @@ import { dirname, join } from 'node:path';
 import { Failure, systemErrorCode, advise, messageOf } from '../../../base/errors/failure.ts';
 import { isNameTaken } from '../../../base/files/rename-without-overwrite.ts';
 import { requireFreeSpace, getFreeDiskSpace } from '../../../base/files/free-space.ts';
+import { BufferRing } from '../../../base/protocol/block-buffers.ts';
 import { diskAdvice } from '../../../base/errors/system-advice.ts';
 import { diskCauseOf, isOutOfSpace } from '../../../base/errors/system-errors.ts';
 import { isValidStoredFileName, finalNameOfPartFile, uniquePartFileName, assertValidStoredFileName } from '../names.ts';
@@ -25,6 +26,7 @@ import { AtomicFileWriter, removeDurably, syncDirectory } from '../../../base/fi
  * or more, which costs two seconds per gigabyte.
  */
 const readChunkBytes = 120 * 1024;
+const maxWriteBytes = 1024 * 1024;
 
 /**
  * Lets the agent veto a write to a directory on its node.
@@ -191,9 +193,7 @@ export class DirectoryStore implements Store {
       requireFreeSpace(diskSpace, { bytes: expectedBytes, leaveFreeBytes }, (why) => storeFullFailure(this.url, why));
     }
     await using partFile = await this.#createPart(name);
-    for await (const chunk of streamUntilAborted(bytes, signal)) {
-      await partFile.write(chunk);
-    }
+    await writeBehind(partFile, streamUntilAborted(bytes, signal));
     const commitMethod = await partFile.commit({ replace, signal });
     return { sizeBytes: partFile.writtenBytes, exclusive: commitMethod === 'by-looking' ? commitMethod : 'by-store' };
   }
@@ -301,6 +301,26 @@ export class DirectoryStore implements Store {
       throw directoryFailure(this.url, action, error);
     }
   }
+}
+
+/**
+ * Writes each chunk while the source produces the next one. Otherwise hashing and writing would take turns on one core.
+ * The source may reuse its buffers, so this writes copies.
+ */
+async function writeBehind(file: AtomicFileWriter, chunks: AsyncIterable<Buffer>): Promise<void> {
+  const buffers = new BufferRing(2, maxWriteBytes);
+  let pendingWrite = Promise.resolve();
+  for await (const chunk of chunks) {
+    for (let offset = 0; offset < chunk.length; offset += maxWriteBytes) {
+      const copy = buffers.next(Math.min(maxWriteBytes, chunk.length - offset));
+      chunk.copy(copy, 0, offset);
+      await pendingWrite;
+      pendingWrite = file.write(copy);
+      // Prevent an unhandled rejection. The error is thrown when the write is awaited, unless the source fails first.
+      pendingWrite.catch(() => undefined);
+    }
+  }
+  await pendingWrite;
 }
 
 async function isDirectory(path: string): Promise<boolean> {

@@ -1,6 +1,7 @@
 import { afterEach, beforeEach, describe, expect, test } from '@jest/globals';
 import { execFileSync, spawn } from 'node:child_process';
 import type { ChildProcess } from 'node:child_process';
+import { randomBytes } from 'node:crypto';
 import { once } from 'node:events';
 import { chmod, mkdir, readdir, stat, symlink, truncate, utimes, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -98,11 +99,26 @@ describe('a directory store', () => {
     await expect(reading).rejects.toMatchObject({ reason: 'store-interrupted' });
   });
 
+  test('writes chunks of any size from a source that reuses its buffer', async () => {
+    const chunks = [5 * 1024 ** 2 + 1, 0, 7, 1024 ** 2, 100_000].map((sizeBytes) => randomBytes(sizeBytes));
+    const reused = Buffer.alloc(6 * 1024 ** 2);
+    async function* source() {
+      for (const chunk of chunks) {
+        yield await Promise.resolve(reused.subarray(0, chunk.copy(reused)));
+        reused.fill(0);
+      }
+    }
+    const store = await open(scratch);
+    await store.write('mixed', source(), {}, never);
+    expect((await readAll(store, 'mixed')).equals(Buffer.concat(chunks))).toBe(true);
+  });
+
   test('reports a part file deleted during a write', async () => {
     const store = await open(scratch);
     async function* source() {
       yield Buffer.from('x');
-      await store.sweep(0, never);
+      // The write is still under way, and may just have changed the file's time.
+      await store.sweep(-1_000, never);
     }
     await expect(store.write('slow', source(), {}, never)).rejects.toMatchObject({ reason: 'store-interrupted' });
     expect(await readdir(scratch)).toEqual([]);
