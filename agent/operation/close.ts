@@ -6,6 +6,7 @@ import { operationStateOf, type StepState } from '../../core/cluster/operation/s
 import { coordinatorClaimFileName } from './coordinator/claims.ts';
 import type { NodeOperationContext } from './node-operations.ts';
 import { databasePatchPath } from './sharing.ts';
+import { postponedPathOf, safetySnapshotNames } from './steps/safety-snapshot.ts';
 import { deleteCopiedCaFiles } from './steps/fetch-authority.ts';
 import { closeJoin } from './steps/kubeadm-join.ts';
 import { alreadyClosedRefusal } from './store.ts';
@@ -94,8 +95,12 @@ async function deleteUnneededFiles(
     if (does.kind !== 'safeguard') return [];
     // Delete partial snapshots, which are useless. A withdrawn operation changed nothing, so its safety snapshot can go
     // too.
-    const completeFiles = [does.file, `${does.file}.copy`, `${does.file}.damaged`];
-    return [...completeFiles.map((file) => `${file}.part`), ...(outcome === 'withdrawn' ? completeFiles : [])];
+    const completeFiles = safetySnapshotNames(does.file);
+    return [
+      postponedPathOf(does.file),
+      ...completeFiles.map((file) => `${file}.part`),
+      ...(outcome === 'withdrawn' ? completeFiles : []),
+    ];
   });
   await store.dropFiles(plan.id, [...files, coordinatorClaimFileName]);
   const joinStep = ownSteps.map(({ does }) => does).find((does) => does.kind === 'kubeadm-join');

@@ -62,7 +62,7 @@ function baseDocument({ plan, journals }: Journaled, outcome: string, elapsedMs 
 }
 
 /** These steps report the state of the data that was replaced. A warning of any other step means unfinished work. */
-const stepsOnOldData: ReadonlySet<string> = new Set(['safeguard', 'force-new-cluster']);
+const stepsOnOldData: ReadonlySet<string> = new Set(['safeguard', 'save-old-data', 'force-new-cluster']);
 
 /** Prints the timings and warnings of a finished operation. */
 export function printReport(

@@ -184,6 +184,7 @@ function effectsOfStep(step: Step): EffectKind[] {
     case 'rehearse':
     case 'restart-kubelet':
     case 'safeguard':
+    case 'save-old-data':
     case 'settle':
     case 'stage-authorities':
     case 'update-records':

@@ -24,6 +24,7 @@ import { replaceAddressesStep } from './replace-addresses.ts';
 import { withAddOnRestart } from './restart-add-ons.ts';
 import { restartKubeletStep } from './restart-kubelet.ts';
 import { safetySnapshotStep } from './safeguard.ts';
+import { saveOldDataStep } from './save-old-data.ts';
 import { moveOldMemberDataStep } from './set-aside.ts';
 import { needsOwnMember, waitForMembersStep } from './settle.ts';
 import { applyFinalMemberListStep, startComponentStep, startWorkloadsStep, stopWorkloadsStep } from './start.ts';
@@ -40,6 +41,7 @@ import { etcdWriteTestStep } from './write.ts';
 const drivers: { readonly [Kind in StepKind]: StepDriver<Kind> | StepDriverWithoutUndo<Kind> } = {
   receive: receiveSnapshotStep,
   safeguard: safetySnapshotStep,
+  'save-old-data': saveOldDataStep,
   build: buildDataDirStep,
   'force-new-cluster': forceNewClusterStep,
   rehearse: dryRunDataSwapStep,

@@ -74,6 +74,8 @@ const needsByKind: {
 } = {
   receive: ({ sizeBytes, isFetched }) => [{ need: 'space', bytes: isFetched === true ? 0 : sizeBytes }],
   safeguard: ({ places }) => [{ need: 'space', bytes: 0, copyOf: memberDirOf(places) }],
+  // `safeguard` has asked for the space.
+  'save-old-data': noNeeds,
   build: ({ places }, { plannedSteps }) => [...newDataNeeds(places, snapshotBytes(plannedSteps)), { need: 'memory' }],
   'force-new-cluster': forceNewClusterNeeds,
   rehearse: ({ places }) => writableDataNeeds(places),

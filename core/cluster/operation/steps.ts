@@ -40,7 +40,19 @@ const receiveStep = v.object({
   isFetched: v.optional(v.boolean()),
 });
 /** Saves the current data: a snapshot if the member responds, or else a copy of its files. */
-const safeguardStep = v.object({ kind: v.literal('safeguard'), file: operationFileName, places: dataDirectories });
+const safeguardStep = v.object({
+  kind: v.literal('safeguard'),
+  file: operationFileName,
+  places: dataDirectories,
+  /** Set if the plan has a `save-old-data` step for this file, to which the node may leave the work. */
+  canWait: v.optional(v.boolean()),
+});
+/** Makes the snapshot that `safeguard` has put off, from the data that `exchange` has moved aside. */
+const saveOldDataStep = v.object({
+  kind: v.literal('save-old-data'),
+  file: operationFileName,
+  places: dataDirectories,
+});
 /** Builds the new data directory next to the old one, with etcd's own tool. */
 const buildStep = v.object({
   kind: v.literal('build'),
@@ -424,6 +436,7 @@ export const step = v.variant('kind', [
   moveRecordsStep,
   receiveStep,
   safeguardStep,
+  saveOldDataStep,
   buildStep,
   forceNewClusterStep,
   rehearseStep,

@@ -122,6 +122,7 @@ export function planRestore(input: RestorePlanInput): Plan {
       servesNewData: true,
     }),
     ...(input.publication === undefined ? [] : [publishPhase(input.publication)]),
+    createPhase('save-old-data', 'a snapshot of the old data', saveOldDataSteps(input, nodes), mutatingPhaseOptions),
   ];
   const clusterNode = nodeAtUrls(input.uploadNode, nodes.find(({ name }) => name === input.uploadNode)?.etcd.peerUrls);
   const plan: Plan = {
@@ -188,7 +189,7 @@ const minSharedBuildBytes = 8 * 1024 ** 2;
 
 /**
  * The phases before anything is stopped. With a shared build, only the upload node builds the database. The other nodes
- * copy the snapshot while it is being uploaded, and one of them saves the current data during the build.
+ * copy the snapshot while it is being uploaded.
  */
 function preparationPhases(
   input: RestorePlanInput,
@@ -200,14 +201,11 @@ function preparationPhases(
   const otherNodes = nodes.filter(({ name }) => name !== uploadNode);
   const isSharedBuild = otherNodes.length > 0 && sizeBytes >= minSharedBuildBytes;
   const copiesDuringUpload = isSharedBuild && !isFetched;
-  const safeguardNodes = safetySnapshotNodes(
-    nodes,
-    isSharedBuild ? (otherNodes.at(-1)?.name ?? uploadNode) : uploadNode,
-  );
+  const safeguardNodes = safetySnapshotNodes(nodes, uploadNode);
   const receiveStep = { kind: 'receive', file: snapshotFile, sizeBytes, sha256 } as const;
-  const safeguardSteps = ({ name, places }: RestorableNode): Step[] =>
-    safeguardNodes.has(name)
-      ? [{ kind: 'safeguard', file: safetySnapshotFile, places: operationDirectories(input.id, places) }]
+  const safeguardSteps = (node: RestorableNode): Step[] =>
+    safeguardNodes.has(node.name)
+      ? [{ kind: 'safeguard', ...safetySnapshotOf(input, node), ...(answers(node) && { canWait: true }) }]
       : [];
   const stageSteps = [
     { node: uploadNode, does: { ...receiveStep, ...(isFetched ? { isFetched } : {}) } },
@@ -231,7 +229,9 @@ function preparationPhases(
       ...nodeBuildSteps,
     ];
   });
-  const savingText = prepareSteps.some(({ does }) => does.kind === 'safeguard') ? '; save the current data' : '';
+  const savingText = prepareSteps.some(({ does }) => does.kind === 'safeguard' && does.canWait !== true)
+    ? '; save the current data'
+    : '';
   const stagingText = isFetched
     ? `keep the snapshot that ${uploadNode} has fetched`
     : `copy the snapshot to ${copiesDuringUpload ? 'all nodes' : 'the first node'}`;
@@ -239,6 +239,21 @@ function preparationPhases(
     createPhase('stage', stagingText, stageSteps),
     createPhase('prepare', `stage and verify the snapshot${savingText}; build the new data`, prepareSteps),
   ];
+}
+
+const answers = ({ nodeState }: RestorableNode): boolean => nodeState.status !== undefined;
+
+function safetySnapshotOf({ id }: RestorePlanInput, { places }: RestorableNode) {
+  return { file: safetySnapshotFile, places: operationDirectories(id, places) };
+}
+
+/** The exchange keeps the old data anyway, so its snapshot comes last, when nobody is waiting. */
+function saveOldDataSteps(input: RestorePlanInput, nodes: readonly RestorableNode[]): PhaseSteps {
+  const safeguardNodes = safetySnapshotNodes(nodes, input.uploadNode);
+  return stepsOnEachNode(
+    nodes.filter((node) => safeguardNodes.has(node.name) && answers(node)),
+    (node) => [{ kind: 'save-old-data', ...safetySnapshotOf(input, node) }],
+  );
 }
 
 function buildSteps(
@@ -365,16 +380,14 @@ const maxAppliedIndexLag = 100;
 
 /**
  * Chooses where to take the safety snapshot: the most up-to-date answering member, or else every node that has data.
- * @param idleNode the least busy node, which is preferred.
+ * @param preferred the node to choose if its member is up to date.
  */
-export function safetySnapshotNodes(nodes: readonly RestorableNode[], idleNode: string): ReadonlySet<string> {
-  const runningNodes = nodes
-    .filter(({ nodeState }) => nodeState.status !== undefined)
-    .sort((a, b) => appliedIndexOf(b) - appliedIndexOf(a));
+export function safetySnapshotNodes(nodes: readonly RestorableNode[], preferred: string): ReadonlySet<string> {
+  const runningNodes = nodes.filter(answers).sort((a, b) => appliedIndexOf(b) - appliedIndexOf(a));
   const undamagedNodes = runningNodes.filter(({ nodeState }) => nodeState.damage === undefined);
   const newestNode = undamagedNodes[0] ?? runningNodes[0];
   if (newestNode === undefined) return new Set(nodes.filter(({ places }) => places.hasMember).map(({ name }) => name));
-  const preferredNode = undamagedNodes.find((node) => node.name === idleNode && keepsUpWith(node, newestNode));
+  const preferredNode = undamagedNodes.find((node) => node.name === preferred && keepsUpWith(node, newestNode));
   return new Set([(preferredNode ?? newestNode).name]);
 }
 

@@ -65,12 +65,12 @@ async function expectRestored(ran: Ran): Promise<void> {
   await expectNoCopyLeft();
 }
 
-test('builds once, and saves the current data meanwhile', () => {
+test('builds once, and saves the old data afterwards', () => {
   const [id = ''] = scene.operationsOn('n1');
   const done = scene.names.flatMap((node) => scene.journalOf(node, id)).filter((record) => record.event === 'done');
   const results = Object.fromEntries(done.map(({ step, result }) => [step, result]));
   expect(results).toMatchObject({
-    'prepare.n3.safeguard': { file: 'before.db' },
+    'save-old-data.n1.save-old-data': { file: 'before.db' },
     'prepare.n2.build': { builtBy: 'n1' },
     'prepare.n3.build': { builtBy: 'n1' },
   });

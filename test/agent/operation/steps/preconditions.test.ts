@@ -52,6 +52,7 @@ const patchesObjects = { hasNoPrecondition: 'it reads each object just before it
 const table: { readonly [Kind in StepKind]: Row<Kind> } = {
   receive: ['receive.test.ts: rejects a valid snapshot with the wrong sha256'],
   safeguard: ['safeguard.test.ts: keeps the first copy when repeated'],
+  'save-old-data': ['save-old-data.integration.test.ts: offers no snapshot that lacks writes'],
   build: [
     {
       when: "the new data has other member IDs than the other nodes' data",

@@ -51,6 +51,7 @@ describe('phases', () => {
       'check!: cp1 check, write',
       'start-api-server!!: cp1 start(apiserver)',
       `start-control-plane!!: cp1 start(controller-manager scheduler), canary; cp2 start${controlPlane}; cp3 start${controlPlane}`,
+      'save-old-data!: cp1 save-old-data',
       'record!!: cp1 record-settings',
     ]);
   });
@@ -76,8 +77,8 @@ describe('phases', () => {
 
   test('restarts kubelets on request', () => {
     const phases = lines(planRestore({ ...factsOf(three), restartKubelets: true }));
-    expect(phases.at(-2)).toBe('restart-kubelets!!: cp1 restart-kubelet; cp2 restart-kubelet; cp3 restart-kubelet');
-    expect(phases).toHaveLength(11);
+    expect(phases.at(-3)).toBe('restart-kubelets!!: cp1 restart-kubelet; cp2 restart-kubelet; cp3 restart-kubelet');
+    expect(phases).toHaveLength(12);
   });
 
   test('restores a single node', () => {
@@ -91,6 +92,7 @@ describe('phases', () => {
       'check!: cp1 check, write',
       'start-api-server!!: cp1 start(apiserver)',
       'start-control-plane!!: cp1 start(controller-manager scheduler), canary',
+      'save-old-data!: cp1 save-old-data',
       'record!!: cp1 record-settings',
     ]);
   });
@@ -105,6 +107,7 @@ describe('phases', () => {
       'exchange!',
       'start-etcd!',
       'check!',
+      'save-old-data!',
     ]);
   });
 
@@ -122,6 +125,7 @@ describe('phases', () => {
       'check!: cp1 check, write',
       'start-api-server!!: cp1 start(apiserver)',
       `start-control-plane!!: cp1 start(controller-manager scheduler), canary; cp2 start${controlPlane}`,
+      'save-old-data!: cp1 save-old-data',
       'record!!: cp1 record-settings',
     ]);
     expect(plan).toMatchObject({ nodes: ['cp1', 'cp2'], leftOut });
@@ -246,7 +250,7 @@ describe('step contents', () => {
   test("without a revision bump, restarts kubelets and expects the snapshot's own revision", () => {
     const unbumped = planRestore(factsOf(three, { bump: undefined }));
     // Kubelets would miss changes that reuse a revision they have already seen.
-    expect(lines(planRestore({ ...factsOf(three, { bump: undefined }), restartKubelets: undefined })).at(-2)).toMatch(
+    expect(lines(planRestore({ ...factsOf(three, { bump: undefined }), restartKubelets: undefined })).at(-3)).toMatch(
       /^restart-kubelets/,
     );
     for (const { does } of stepsOf(unbumped, 'build')) expect(does).not.toHaveProperty('bumpRevision');
@@ -321,6 +325,12 @@ describe('the safety snapshot', () => {
     ['is skipped if no node has data', [empty('cp1'), empty('cp2'), empty('cp3')], []],
   ])('%s', (_what, nodeStates, saved) => {
     expect(stepsOf(planRestore(withSmallSnapshot(nodeStates)), 'safeguard').map(({ node }) => node)).toEqual(saved);
+  });
+
+  test('is never put off if no member answers', () => {
+    const plan = planRestore(withSmallSnapshot([silent('cp1'), silent('cp2')]));
+    expect(stepsOf(plan, 'safeguard').map(({ does }) => does.canWait)).toEqual([undefined, undefined]);
+    expect(stepsOf(plan, 'save-old-data')).toEqual([]);
   });
 });
 
