@@ -33,7 +33,7 @@ export interface CompactionOptions {
 
 /** Below this size, compacting would save about a second at most. */
 const minSnapshotBytes = 64 * 1024 ** 2;
-/** The copy's pages are about a quarter empty, so above this share it would hardly be smaller than the original. */
+/** Above this share, writing and checking the copy would take about as long as it saves. */
 const maxKeptShare = 0.6;
 /** Enough for about 100,000 keys. */
 const defaultMaxKeyBytes = 12 * 1024 ** 2;

@@ -3,6 +3,12 @@ import { elementHeaderBytes, pageFlag, pageHeaderBytes, type bucketElementFlag }
 /** Pages are output in blocks of about this size. */
 const blockBytes = 1024 * 1024;
 
+/**
+ * A leaf grows by further pages until it is this full, which takes at most ten pages and one value. Many Kubernetes
+ * objects take about half a page, so leaves of two values, as bbolt writes them, would be a quarter empty.
+ */
+const minLeafFill = 0.9;
+
 interface Child {
   readonly key: Buffer;
   readonly page: number;
@@ -54,9 +60,10 @@ export class PageWriter {
   /** Copies an element, given as its key followed by its value. Keys must be added in ascending order. */
   add(keyAndValue: Buffer, keyBytes: number, flags: 0 | typeof bucketElementFlag = 0): void {
     const { length } = keyAndValue;
-    const usedBytes = pageHeaderBytes + (this.#elements.length + 1) * elementHeaderBytes + this.#leafDataBytes + length;
-    // Like bbolt, put at least two elements in a leaf, so that only every second large value wastes the rest of a page.
-    if (usedBytes > this.pageBytes && this.#elements.length >= 2) this.#endLeaf();
+    const usedBytes = pageHeaderBytes + this.#elements.length * elementHeaderBytes + this.#leafDataBytes;
+    const leafBytes = Math.ceil(usedBytes / this.pageBytes) * this.pageBytes;
+    const fits = usedBytes + elementHeaderBytes + length <= leafBytes;
+    if (!fits && usedBytes >= minLeafFill * leafBytes) this.#endLeaf();
     const neededBytes = this.#leafDataBytes + length;
     if (neededBytes > this.#leafData.length) {
       const grownBuffer = Buffer.allocUnsafe(2 * neededBytes);
