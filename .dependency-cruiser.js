@@ -110,7 +110,7 @@ const importersOf = {
   '@exodus/bytes': ['core/base/files/text-file.ts'],
   '@google-cloud/storage': ['core/backups/store/google/'],
   '@grpc/grpc-js': ['core/api/member/etcd3-client.ts'],
-  '@grpc/proto-loader': ['core/cluster/grpc/'],
+  protobufjs: ['core/cluster/grpc/'],
   '@kubernetes/client-node': ['plugin/connect/kubeconfig/'],
   '@noble/ciphers': ['core/data/keyspace/decrypt.ts'],
   '@peculiar': ['core/cluster/access/', 'core/cluster/certificates/'],
