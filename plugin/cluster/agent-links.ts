@@ -7,6 +7,7 @@ import { accessApi } from '../../core/api/routes/access.ts';
 import { forwardedTo } from '../../core/api/routes/forwarding.ts';
 import { advise, catchFailure, Failure } from '../../core/base/errors/failure.ts';
 import { scaledDelayMs } from '../../core/base/time/time-scale.ts';
+import { askAgent } from '../connect/agent/ask-agents.ts';
 import { type ClusterConnection, getNodeByName, openShortRequestSession } from '../connect/agent/connection.ts';
 
 const timeoutMs = 4_000;
@@ -52,6 +53,9 @@ async function testLinksFrom(
   const results = await Promise.all(
     peers.map(async ({ name: to, addresses, port }) => {
       if (!isUnreachable(await call(to))) return [];
+      // An agent restarts when its pod first reaches the node. That is no fault of the link.
+      const ownCall = askAgent(connection, getNodeByName(connection, to), { ...request, timeoutMs }, signal);
+      if ((await catchFailure(ownCall)) instanceof Failure) return [];
       // The other agent may be busy, or may not be listening yet.
       await sleep(retryDelayMs, undefined, { signal });
       const reply = await call(to);
