@@ -1,5 +1,5 @@
 # The agent's image: two programs, the Node.js that runs them, nsenter, and the shared libraries that these need. No shell, no package manager.
-#   docker build -t ghcr.io/kubectl-etcd/kubectl-etcd-agent:v0.4.0 .
+#   docker build -t ghcr.io/kubectl-etcd/kubectl-etcd-agent:v0.5.0 .
 # Pinned by digest, because a tag can be moved. To find a newer one:
 #   docker buildx imagetools inspect node:24-bookworm-slim
 ARG BASE=node:24-bookworm-slim@sha256:01d566e8d94d8c619591d78652babfccd3c6992a3dffa9ed5ab39e11cf6c70e9

@@ -5,7 +5,7 @@ kind: Plugin
 metadata:
   name: etcd
 spec:
-  version: v0.4.0
+  version: v0.5.0
   homepage: https://github.com/kubectl-etcd/kubectl-etcd
   shortDescription: Back up, inspect and recover a cluster's etcd
   description: |
@@ -30,7 +30,7 @@ spec:
         matchLabels:
           os: linux
           arch: amd64
-      uri: https://github.com/kubectl-etcd/kubectl-etcd/releases/download/v0.4.0/kubectl-etcd_v0.4.0_linux_amd64.tar.gz
+      uri: https://github.com/kubectl-etcd/kubectl-etcd/releases/download/v0.5.0/kubectl-etcd_v0.5.0_linux_amd64.tar.gz
       sha256: '0000000000000000000000000000000000000000000000000000000000000000'
       files: &files
         - { from: kubectl-etcd, to: . }
@@ -42,7 +42,7 @@ spec:
         matchLabels:
           os: linux
           arch: arm64
-      uri: https://github.com/kubectl-etcd/kubectl-etcd/releases/download/v0.4.0/kubectl-etcd_v0.4.0_linux_arm64.tar.gz
+      uri: https://github.com/kubectl-etcd/kubectl-etcd/releases/download/v0.5.0/kubectl-etcd_v0.5.0_linux_arm64.tar.gz
       sha256: '0000000000000000000000000000000000000000000000000000000000000000'
       files: *files
       bin: kubectl-etcd
@@ -50,7 +50,7 @@ spec:
         matchLabels:
           os: darwin
           arch: amd64
-      uri: https://github.com/kubectl-etcd/kubectl-etcd/releases/download/v0.4.0/kubectl-etcd_v0.4.0_darwin_amd64.tar.gz
+      uri: https://github.com/kubectl-etcd/kubectl-etcd/releases/download/v0.5.0/kubectl-etcd_v0.5.0_darwin_amd64.tar.gz
       sha256: '0000000000000000000000000000000000000000000000000000000000000000'
       files: *files
       bin: kubectl-etcd
@@ -58,7 +58,7 @@ spec:
         matchLabels:
           os: darwin
           arch: arm64
-      uri: https://github.com/kubectl-etcd/kubectl-etcd/releases/download/v0.4.0/kubectl-etcd_v0.4.0_darwin_arm64.tar.gz
+      uri: https://github.com/kubectl-etcd/kubectl-etcd/releases/download/v0.5.0/kubectl-etcd_v0.5.0_darwin_arm64.tar.gz
       sha256: '0000000000000000000000000000000000000000000000000000000000000000'
       files: *files
       bin: kubectl-etcd

@@ -57,7 +57,7 @@ spec:
       terminationGracePeriodSeconds: 30
       containers:
         - name: agent
-          image: ghcr.io/kubectl-etcd/kubectl-etcd-agent:v0.4.0
+          image: ghcr.io/kubectl-etcd/kubectl-etcd-agent:v0.5.0
           imagePullPolicy: IfNotPresent
           # The image's entrypoint is the agent.
           # `keep` installs the agent on the node itself and keeps it running, so that it outlives this pod during a
@@ -72,7 +72,7 @@ spec:
               value: /host
             # The same image as above. On hosts without systemd, the agent runs from it as a static pod.
             - name: KUBECTL_ETCD_IMAGE
-              value: ghcr.io/kubectl-etcd/kubectl-etcd-agent:v0.4.0
+              value: ghcr.io/kubectl-etcd/kubectl-etcd-agent:v0.5.0
             # The mutual TLS port for users with an access file and for the other nodes' agents. Set by install --port.
             - name: KUBECTL_ETCD_PORT
               value: '2378'

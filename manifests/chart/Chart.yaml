@@ -2,8 +2,8 @@ apiVersion: v2
 name: kubectl-etcd
 description: The agents of kubectl etcd, with verified and encrypted backups of a self-managed control plane's etcd
 type: application
-version: 0.4.0
-appVersion: v0.4.0
+version: 0.5.0
+appVersion: v0.5.0
 kubeVersion: '>=1.20.0-0'
 home: https://github.com/kubectl-etcd/kubectl-etcd
 sources:

@@ -34,7 +34,7 @@ spec:
             # Prunes first, so that lowering the rules frees a full volume. The newest verified backup always stays. A
             # failure here must not stop the backup, so the script ignores the exit code; the image has no shell.
             - name: make-room
-              image: ghcr.io/kubectl-etcd/kubectl-etcd-agent:v0.4.0
+              image: ghcr.io/kubectl-etcd/kubectl-etcd-agent:v0.5.0
               command:
                 - /usr/local/bin/node
                 - --eval
@@ -68,7 +68,7 @@ spec:
                   mountPath: /access
                   readOnly: true
             - name: save
-              image: ghcr.io/kubectl-etcd/kubectl-etcd-agent:v0.4.0
+              image: ghcr.io/kubectl-etcd/kubectl-etcd-agent:v0.5.0
               command: [/usr/local/bin/node, /usr/local/lib/kubectl-etcd/kubectl-etcd.cjs]
               # The public key from `age-keygen -o key.txt`. The job fails until you fill it in.
               args: [snapshot, save, /backups/, --encrypt-to=YOUR-AGE-RECIPIENT]
@@ -77,7 +77,7 @@ spec:
               volumeMounts: *mounts
           containers:
             - name: prune
-              image: ghcr.io/kubectl-etcd/kubectl-etcd-agent:v0.4.0
+              image: ghcr.io/kubectl-etcd/kubectl-etcd-agent:v0.5.0
               command: [/usr/local/bin/node, /usr/local/lib/kubectl-etcd/kubectl-etcd.cjs]
               args: *prune
               env: *env

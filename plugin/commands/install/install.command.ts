@@ -39,7 +39,7 @@ export const install = defineCommand({
     'Add the machines of an external etcd': 'kubectl etcd install --ssh root@etcd1,root@etcd2,root@etcd3',
     'Print the objects for review or for a policy engine': 'kubectl etcd install --dry-run -o yaml',
     'Use an image from your own registry':
-      'kubectl etcd install --name prod-eu1 --image registry.example.com/kubectl-etcd-agent:v0.4.0',
+      'kubectl etcd install --name prod-eu1 --image registry.example.com/kubectl-etcd-agent:v0.5.0',
   },
   exits: {
     done: 'every agent answers and is enrolled',
