@@ -1,11 +1,12 @@
 import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import type { StepOfKind } from '../../../core/cluster/operation/plan.ts';
+import { readAsSnapshot } from '../../../core/data/database/as-snapshot.ts';
 import { SnapshotHasher } from '../../../core/data/database/checksum.ts';
-import { openDatabase } from '../../../core/data/database/open-database.ts';
 import { readSummary } from '../../../core/data/database/summary.ts';
-import { Failure, fallbackOn } from '../../../core/base/errors/failure.ts';
+import { fallbackOn, messageOf } from '../../../core/base/errors/failure.ts';
 import { hasFreeSpace } from '../../../core/base/files/free-space.ts';
-import { openFile, type RandomAccessSource } from '../../../core/base/files/source.ts';
+import { openFile } from '../../../core/base/files/source.ts';
 import { decodeJson } from '../../../core/base/protocol/decode.ts';
 import {
   copyMemberFiles,
@@ -14,53 +15,42 @@ import {
   postponedSnapshot,
   saveSafetySnapshot,
 } from './safety-snapshot.ts';
-import { operationDataPaths, type StepDriverWithoutUndo } from './step.ts';
-
-const chunkBytes = 1024 ** 2;
+import { operationDataPaths, type StepContext, type StepDriverWithoutUndo } from './step.ts';
 
 /**
- * Makes the snapshot that `safeguard` has put off, from the data that the exchange has moved aside. By now nobody is
- * waiting for it.
+ * Makes the snapshot that `safeguard` has put off, from the data that the exchange has moved aside. That data stays on
+ * every node, so a failure is only a warning: it must not keep a finished restore open.
  */
 export const saveOldDataStep: StepDriverWithoutUndo<'save-old-data'> = {
-  apply: async ({ file, places }, context) => {
-    const { node, root, folder } = context;
-    const earlierResult = await findEarlierAttempt(file, context);
-    const note = await readFile(join(folder, postponedPathOf(file)), 'utf8').catch(fallbackOn(['ENOENT'], undefined));
-    if (earlierResult !== undefined || note === undefined) return earlierResult;
-    const { clusterId, revision } = decodeJson(postponedSnapshot, note, { what: postponedPathOf(file), node });
-    const { kept, keptWal } = operationDataPaths(places);
-    const copyFiles = (because: string) => copyMemberFiles(file, { dataDir: kept, walDir: keptWal, because }, context);
+  apply: async (step, context) => {
     try {
-      await using source = await openFile(await root.localPath(`${kept}/member/snap/db`));
-      // The new etcd exits if its disk fills up.
-      if (!(await hasFreeSpace(folder, source.sizeBytes))) {
-        return { warning: `${node} has no space for the safety snapshot ${file}; the old data is in ${kept}` };
-      }
-      // A member that is killed has up to 100 ms of writes only in its log.
-      if ((await readSummary(source)).revision < revision) return await copyFiles('the database is behind its log');
-      // The rest of a member's file is space that bbolt has reserved.
-      const sizeBytes = Math.min((await openDatabase(source)).sizeBytes, source.sizeBytes);
-      const hasher = new SnapshotHasher();
-      const bytes = withChecksum(source, sizeBytes, hasher);
-      return await saveSafetySnapshot(file, { clusterId, sizeBytes, bytes, hasher }, context);
+      return (await findEarlierAttempt(step.file, context)) ?? (await saveIfPostponed(step, context));
     } catch (error) {
-      if (context.signal.aborted || !(error instanceof Failure)) throw error;
-      return await copyFiles(error.message);
+      context.signal.throwIfAborted();
+      const { kept } = operationDataPaths(step.places);
+      return { warning: `${context.node} has no safety snapshot, but its old data is in ${kept}: ${messageOf(error)}` };
     }
   },
 };
 
-/** @param hasher has seen each chunk before the next is requested. */
-async function* withChecksum(
-  source: RandomAccessSource,
-  sizeBytes: number,
-  hasher: SnapshotHasher,
-): AsyncGenerator<Buffer, void, undefined> {
-  const buffer = Buffer.allocUnsafeSlow(chunkBytes);
-  for (let offset = 0; offset < sizeBytes; offset += chunkBytes) {
-    yield await source.read(offset, Math.min(chunkBytes, sizeBytes - offset), buffer);
+async function saveIfPostponed(
+  { file, places }: StepOfKind<'save-old-data'>,
+  context: StepContext,
+): Promise<object | undefined> {
+  const { node, root, folder } = context;
+  const note = await readFile(join(folder, postponedPathOf(file)), 'utf8').catch(fallbackOn(['ENOENT'], undefined));
+  if (note === undefined) return undefined;
+  const { clusterId, revision } = decodeJson(postponedSnapshot, note, { what: postponedPathOf(file), node });
+  const { kept, keptWal } = operationDataPaths(places);
+  await using source = await openFile(await root.localPath(`${kept}/member/snap/db`));
+  // The new etcd exits if its disk fills up.
+  if (!(await hasFreeSpace(folder, source.sizeBytes))) throw new Error(`${folder} is low on space`);
+  // A member that is killed has up to 100 ms of writes only in its log.
+  if ((await readSummary(source)).revision < revision) {
+    const because = 'the database is behind its log';
+    return await copyMemberFiles(file, { dataDir: kept, walDir: keptWal, because }, context);
   }
-  await source.assertUnchanged();
-  yield Buffer.from(hasher.finish().sha256, 'hex');
+  const hasher = new SnapshotHasher();
+  const snapshot = { clusterId, sizeBytes: source.sizeBytes, bytes: readAsSnapshot(source, hasher), hasher };
+  return await saveSafetySnapshot(file, snapshot, context);
 }

@@ -31,6 +31,7 @@ import type * as etcdContainer from '../../../agent/runtime/etcd-container.ts';
 import type * as kubelet from '../../../agent/runtime/kubelet.ts';
 import type * as service from '../../../agent/runtime/service.ts';
 import type * as socket from '../../../agent/runtime/socket.ts';
+import type * as asSnapshot from '../../../core/data/database/as-snapshot.ts';
 import type * as hashSource from '../../../core/data/database/hash-source.ts';
 import type * as summary from '../../../core/data/database/summary.ts';
 import type * as hostPath from '../../../core/base/files/host-path.ts';
@@ -158,6 +159,7 @@ standIn<typeof summary>('../../../core/data/database/summary.ts', {
   readFileSummary: async (file: string) => tools.readSummary(await tools.openFile(file)),
 });
 standIn<typeof hashSource>('../../../core/data/database/hash-source.ts', { hashSource: tools.verifySnapshot });
+standIn<typeof asSnapshot>('../../../core/data/database/as-snapshot.ts', { readAsSnapshot: tools.readAsSnapshot });
 standIn<typeof verify>('../../../core/data/snapshot/verify.ts', { verifySnapshot: tools.verifySnapshot });
 standIn<typeof inspectFiles>('../../../agent/inspect/inspect-files.ts', {
   findWalDamage: () => Promise.resolve(undefined),

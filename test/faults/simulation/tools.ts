@@ -92,6 +92,12 @@ function heldAt(member: string): Held {
   return database.held;
 }
 
+export async function* readAsSnapshot(source: RandomAccessSource): AsyncGenerator<Buffer, void, undefined> {
+  const entry = (source as OpenedFile).file.held?.commit;
+  if (entry === undefined) throw new Failure({ reason: 'not-a-database', what: `${source.name} has no data` });
+  yield await outside(() => world().snapshots.take(entry))();
+}
+
 /** Every simulated snapshot is valid. */
 export const verifySnapshot = outside(({ source }: { readonly source: RandomAccessSource }) => {
   const { bytes } = (source as OpenedFile).file;

@@ -81,7 +81,7 @@ test('offers no snapshot of a damaged database, and lets the operation finish', 
   commit();
   await exchange();
   truncateSync(join(places.besideData, 'old/member/snap/db'), 3 * 4096);
-  await saveOldData();
+  expect(await saveOldData()).toMatchObject({ warning: expect.stringContaining('n1') });
   expect(readdirSync(folder)).not.toContain(file);
 });
 
