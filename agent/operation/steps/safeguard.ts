@@ -5,6 +5,7 @@ import type { StepOfKind } from '../../../core/cluster/operation/plan.ts';
 import { SnapshotHasher } from '../../../core/data/database/checksum.ts';
 import { Failure } from '../../../core/base/errors/failure.ts';
 import { writeDurably } from '../../../core/base/files/durable.ts';
+import { hasFreeSpace } from '../../../core/base/files/free-space.ts';
 import { findLockHolderPid } from '../../host/fs/lock-holder.ts';
 import { copyMemberFiles, findEarlierAttempt, postponedPathOf, saveSafetySnapshot } from './safety-snapshot.ts';
 import type { ConnectedStepContext, StepDriver } from './step.ts';
@@ -41,8 +42,10 @@ async function postpone(
   if (canWait !== true) return undefined;
   const database = await root.localPath(`${places.dataDir}/member/snap/db`);
   if ((await findLockHolderPid(database, root)) === undefined) return undefined;
-  const { etcdClusterId: clusterId, confirmedRevision: revision } = await describeSnapshotSource(await etcd(), node);
-  if (revision === undefined) return undefined;
+  const source = await describeSnapshotSource(await etcd(), node);
+  const { etcdClusterId: clusterId, confirmedRevision: revision } = source;
+  // The preflight has made sure of the space only for now, and the new data may share this disk.
+  if (revision === undefined || !(await hasFreeSpace(folder, 2 * source.dbSizeBytes))) return undefined;
   await writeDurably(join(folder, postponedPathOf(file)), JSON.stringify({ clusterId, revision }));
   return { clusterId, revision };
 }

@@ -45,10 +45,13 @@ async function saveIfPostponed(
   await using source = await openFile(await root.localPath(`${kept}/member/snap/db`));
   // The new etcd exits if its disk fills up.
   if (!(await hasFreeSpace(folder, source.sizeBytes))) throw new Error(`${folder} is low on space`);
-  // A member that is killed has up to 100 ms of writes only in its log.
-  if ((await readSummary(source)).revision < revision) {
+  const summary = await readSummary(source);
+  // A member that is killed has up to 100 ms of writes only in its log. etcd starts at revision 1, and its last record
+  // may have been compacted away.
+  if (Math.max(1, summary.revision, summary.compactedRevision ?? 0) < revision) {
     const because = 'the database is behind its log';
-    return await copyMemberFiles(file, { dataDir: kept, walDir: keptWal, because }, context);
+    const copy = await copyMemberFiles(file, { dataDir: kept, walDir: keptWal, because }, context);
+    return { ...copy, warning: `${node} has a copy of its old files instead of a safety snapshot: ${because}` };
   }
   const hasher = new SnapshotHasher();
   const snapshot = { clusterId, sizeBytes: source.sizeBytes, bytes: readAsSnapshot(source, hasher), hasher };

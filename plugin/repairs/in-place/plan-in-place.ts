@@ -6,6 +6,7 @@ import { allSteps, type Phase, type Plan, type Step } from '../../../core/cluste
 import { isEtcd } from '../../../core/cluster/operation/workload.ts';
 import { createPhase, mutatingPhaseOptions } from '../../operation/plan-parts.ts';
 import { withAddOnRestarts } from '../restart-add-ons.ts';
+import { withOldDataSavedLast } from '../restore/plan-restore.ts';
 import { planPublication, publishPhase } from '../restore/new-control-plane.ts';
 import { workloadsWithStashPaths } from '../restore/restorable-node.ts';
 import { fileOf } from './kubelet-files.ts';
@@ -69,7 +70,11 @@ export function planInPlace(input: InPlacePlanInput): Plan {
     );
     return [{ ...phase, steps }];
   });
-  const plan = { ...restorePlan, title, phases: [...phases, ...publicationPhases(input, hasNewTokenKey)] };
+  const plan = {
+    ...restorePlan,
+    title,
+    phases: withOldDataSavedLast([...phases, ...publicationPhases(input, hasNewTokenKey)]),
+  };
   return withAddOnRestarts(
     plan,
     nodes.map(({ state }) => state),

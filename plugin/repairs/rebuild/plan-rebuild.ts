@@ -6,7 +6,7 @@ import type { ApiServerEndpoint, Phase, Plan, Step, StepOfKind } from '../../../
 import { type Workload, isEtcd } from '../../../core/cluster/operation/workload.ts';
 import { withGuardRecorded, createPhase } from '../../operation/plan-parts.ts';
 import { newCaFollowUp, publishPhase } from '../restore/new-control-plane.ts';
-import { planRestore, type RestorePlanInput } from '../restore/plan-restore.ts';
+import { planRestore, withOldDataSavedLast, type RestorePlanInput } from '../restore/plan-restore.ts';
 import { stepsOnEachNode, workloadsWithStashPaths } from '../restore/restorable-node.ts';
 import { controlPlaneComponents } from './machine-files.ts';
 import { storedClusterConfiguration, storedKubeletConfiguration } from './kubeadm-configuration.ts';
@@ -64,10 +64,10 @@ export function planRebuild(input: RebuildPlanInput): Plan {
         ? [newCaFollowUp(machines[0]?.destination)]
         : []),
     ],
-    phases: [
+    phases: withOldDataSavedLast([
       ...restorePlan.phases.filter(({ name }) => !skippedPhases.includes(name)).map(adaptPhase),
       ...controlPlanePhases(sortedMachines, input),
-    ],
+    ]),
   };
   // The nodes were inspected before they had an API server.
   const nodeStates = input.nodes.flatMap(({ name, nodeState }) =>

@@ -122,7 +122,10 @@ export function planRestore(input: RestorePlanInput): Plan {
       servesNewData: true,
     }),
     ...(input.publication === undefined ? [] : [publishPhase(input.publication)]),
-    createPhase('save-old-data', 'a snapshot of the old data', saveOldDataSteps(input, nodes), mutatingPhaseOptions),
+    createPhase('save-old-data', 'a snapshot of the old data', saveOldDataSteps(input, nodes), {
+      ...mutatingPhaseOptions,
+      servesNewData: true,
+    }),
   ];
   const clusterNode = nodeAtUrls(input.uploadNode, nodes.find(({ name }) => name === input.uploadNode)?.etcd.peerUrls);
   const plan: Plan = {
@@ -142,6 +145,11 @@ export function planRestore(input: RestorePlanInput): Plan {
     ],
   };
   return withGuardRecorded(plan, allNodeStates);
+}
+
+/** For plans that add phases to a restore's: nothing should wait for the snapshot of the old data. */
+export function withOldDataSavedLast(phases: readonly Phase[]): Phase[] {
+  return phases.toSorted((a, b) => Number(a.name === 'save-old-data') - Number(b.name === 'save-old-data'));
 }
 
 /**

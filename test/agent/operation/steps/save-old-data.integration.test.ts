@@ -68,10 +68,22 @@ test('the snapshot is made from the old data, with the writes until the stop', a
   expect(statSync(join(folder, file)).mode & 0o777).toBe(0o600);
 });
 
+test("a last write that was compacted away doesn't count as missing", async () => {
+  cluster.etcdctl('n1', ['del', 'a']);
+  cluster.etcdctl('n1', ['compact', '3', '--physical']);
+  await safeguard();
+  commit();
+  await exchange();
+  expect(await saveOldData()).toMatchObject({ file });
+});
+
 test('offers no snapshot that lacks writes which are only in the log, and copies the log instead', async () => {
   await safeguard();
   await exchange();
-  expect(await saveOldData()).toEqual({ file: 'before.db.copy', because: 'the database is behind its log' });
+  expect(await saveOldData()).toMatchObject({
+    file: 'before.db.copy',
+    warning: expect.stringContaining('behind its log'),
+  });
   expect(readdirSync(folder)).not.toContain(file);
   expect(readdirSync(join(folder, 'before.db.copy/member/wal')).join()).toContain('.wal');
 });

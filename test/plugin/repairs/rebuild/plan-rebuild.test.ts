@@ -47,6 +47,7 @@ test('checks the data before starting an API server, and updates records last', 
     'start-api-server',
     'start-control-plane',
     'update-records',
+    'save-old-data',
     'record',
   ]);
   expect(new Set(allSteps(plan).map(({ id }) => id)).size).toBe(allSteps(plan).length);
@@ -111,7 +112,7 @@ test.each([
 test("recreates a Node that has a lost machine's provider ID before the controllers start, with its own labels", () => {
   const nodes = [{ ...oldNode('cp1'), providerId: 'aws:///a/i-1', labels: { ingress: 'true' } }, oldNode('cp9')];
   const { phases } = planRebuild({ ...facts, snapshotCluster: { kubelet: undefined, nodes } });
-  expect(phases.slice(-5, -1)).toMatchObject([
+  expect(phases.slice(-6, -2)).toMatchObject([
     { steps: [{ does: { gone: ['cp1'], joined: [] } }] },
     { steps: [{ node: 'cp1', does: { kind: 'restart-kubelet' } }] },
     { name: 'start-control-plane' },

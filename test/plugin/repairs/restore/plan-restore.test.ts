@@ -51,7 +51,7 @@ describe('phases', () => {
       'check!: cp1 check, write',
       'start-api-server!!: cp1 start(apiserver)',
       `start-control-plane!!: cp1 start(controller-manager scheduler), canary; cp2 start${controlPlane}; cp3 start${controlPlane}`,
-      'save-old-data!: cp1 save-old-data',
+      'save-old-data!!: cp1 save-old-data',
       'record!!: cp1 record-settings',
     ]);
   });
@@ -92,7 +92,7 @@ describe('phases', () => {
       'check!: cp1 check, write',
       'start-api-server!!: cp1 start(apiserver)',
       'start-control-plane!!: cp1 start(controller-manager scheduler), canary',
-      'save-old-data!: cp1 save-old-data',
+      'save-old-data!!: cp1 save-old-data',
       'record!!: cp1 record-settings',
     ]);
   });
@@ -107,7 +107,7 @@ describe('phases', () => {
       'exchange!',
       'start-etcd!',
       'check!',
-      'save-old-data!',
+      'save-old-data!!',
     ]);
   });
 
@@ -125,7 +125,7 @@ describe('phases', () => {
       'check!: cp1 check, write',
       'start-api-server!!: cp1 start(apiserver)',
       `start-control-plane!!: cp1 start(controller-manager scheduler), canary; cp2 start${controlPlane}`,
-      'save-old-data!: cp1 save-old-data',
+      'save-old-data!!: cp1 save-old-data',
       'record!!: cp1 record-settings',
     ]);
     expect(plan).toMatchObject({ nodes: ['cp1', 'cp2'], leftOut });
