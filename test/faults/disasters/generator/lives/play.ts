@@ -153,6 +153,8 @@ class Player {
       case 'rebuild':
         for (const name of names) this.#dead.delete(name);
         await happens(kind === 'return' ? 'boot' : 'wipe', names);
+        // New processes get their agents as from `install`, after which a retired machine is no longer a node.
+        for (const name of kind === 'return' ? [] : this.#retired) this.#dead.delete(name);
         return;
       case 'move':
         await happens('move', names);
