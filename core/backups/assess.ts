@@ -1,4 +1,5 @@
 /** Assesses each schedule from the nodes' records and checks. Pure. */
+import { isOneOf } from '../base/errors/failure.ts';
 import { describeSizeExcess } from './retention/rules.ts';
 import { keyUseOf, type KeyUse } from './key-use.ts';
 import type { BackupState, RestorePoint, RunRecord } from './node-state.ts';
@@ -159,7 +160,7 @@ function assessSchedule(
     // Ignore failed increments once increments have been turned off.
     failures: [
       ...unresolvedFailures(backups),
-      ...(schedule.incrementMinutes === undefined ? [] : unresolvedFailures(increments)),
+      ...(schedule.incrementMinutes === undefined ? [] : unresolvedFailures(increments, backups)),
     ],
     dueAt: dueMs === undefined ? null : new Date(dueMs).toISOString(),
     overdue: missing !== null,
@@ -209,14 +210,23 @@ function withoutStaleWarning(
  * Each node's last run, if it failed and the failure still applies. A successful backup on any node clears a failure if
  * it ended after the failed run began, because the two runs may have competed for a file name. `member-outside` is not
  * cleared this way, because it needs manual repair.
+ * @param fullBackups if `runs` are increments: the schedule's other runs, which clear only the failures of an outage.
  */
-function unresolvedFailures(runs: readonly RunRecord[]): RunRecord[] {
-  const isResolved = ({ startedAt, failure }: RunRecord) =>
-    failure?.reason !== 'member-outside' && runs.some((run) => run.result !== 'failed' && run.endedAt > startedAt);
+function unresolvedFailures(runs: readonly RunRecord[], fullBackups: readonly RunRecord[] = []): RunRecord[] {
+  const isResolved = (failedRun: RunRecord) =>
+    failedRun.failure?.reason !== 'member-outside' &&
+    [...runs, ...(failedInOutage(failedRun) ? fullBackups : [])].some(
+      (run) => run.result !== 'failed' && run.endedAt > failedRun.startedAt,
+    );
   const lastRunPerNode = [...Map.groupBy(runs.toSorted(newestFirst), ({ node }) => node).values()].flatMap(
     ([last]) => last ?? [],
   );
   return lastRunPerNode.filter((run) => run.result === 'failed' && !isResolved(run));
+}
+
+/** Whether the run failed because etcd didn't serve, which says nothing against the next increment. */
+export function failedInOutage({ failure }: RunRecord): boolean {
+  return isOneOf(failure?.reason, 'etcd-silent', 'snapshot-behind');
 }
 
 function dueAtMs(run: RunRecord): number {

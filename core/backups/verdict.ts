@@ -9,6 +9,7 @@ import { isInFuture } from '../data/snapshot/taken-at.ts';
 import {
   newestScheduleRecords,
   assessSchedules,
+  failedInOutage,
   newestVerifiedRestorePoint,
   type ScheduleAssessment,
 } from './assess.ts';
@@ -297,7 +298,7 @@ function failedBackupProblem(
 ): ScheduleProblem | undefined {
   if (failures.length === 0 || otherClusterProblems(states).length > 0) return undefined;
   const nodes = [...new Set(failures.map(({ node }) => node))];
-  const hasFullBackupFailed = failures.some(({ kind }) => kind === 'backup');
+  const isClearedByRun = failures.some((run) => run.kind === 'backup' || failedInOutage(run));
   const firstFailureMs = Math.min(
     ...states
       .flatMap(({ runs }) => runs)
@@ -316,9 +317,8 @@ function failedBackupProblem(
     nodes,
     what: `backups for schedule ${name} are failing`,
     evidence: failures.map(describeNodeFailure),
-    // Suggest a manual run only for full backups. Increments are retried within minutes, and are reported as overdue if
-    // the retries fail.
-    next: [...adviceOf(failures), ...(hasFullBackupFailed ? [runNowStep(name)] : [])],
+    // A manual run takes a full backup, so it can't show that a fault of the increments themselves is gone.
+    next: [...adviceOf(failures), ...(isClearedByRun ? [runNowStep(name)] : [])],
     isSettling:
       !isStoreUnreadable &&
       (firstFailureMs === Infinity || (nodes.length < states.length && nowMs - firstFailureMs < settleTimeMs)),

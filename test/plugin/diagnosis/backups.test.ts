@@ -95,6 +95,20 @@ test.each<
     main,
   ],
   [
+    'advises a backup if the last increment failed in an outage',
+    [thisMorning, changes(-hour / 30), changes(-hour / 60, failed('etcd-silent', 'read the log'))],
+    { ...increments, incrementMinutes: 600 },
+    ['backup-failed', 'read the log', again],
+    [run(0)],
+  ],
+  [
+    'does not let a full backup hide a fault of the increments',
+    [changes(-hour / 30), changes(-hour / 60, failed('database-out-of-reach', 'turn them off')), run(-hour / 120)],
+    increments,
+    ['backup-failed', 'turn them off'],
+    [changes(0)],
+  ],
+  [
     'reports a backup that holds far less data than the previous backup',
     [run(-7 * hour, { holdsLess })],
     main,
