@@ -17,13 +17,18 @@ const rebuildingSteps: readonly StepKind[] = ['exchange', 'force-new-cluster', '
 export function findFencedWrites(
   state: PartialNodeState,
 ): { readonly text: string; readonly isProven: boolean } | undefined {
-  const { node, raft, places, fencingPlan, fencedCopy = nodeDataFromState(state)?.own } = state;
+  const { node, raft, places, fencingPlan, laterFencingPlans = [], fencedCopy = nodeDataFromState(state)?.own } = state;
   if (fencingPlan === undefined || places?.hasMember === false) return undefined;
+  const unknownWrites = { text: `any writes that only the old data on ${node} has`, isProven: false };
+  // A later restore may have taken back writes that the cluster had when it first left the node out.
+  const undoneWrites = laterFencingPlans.some((plan) => plan === null || plan.kind === 'restore')
+    ? unknownWrites
+    : undefined;
   const steps = fencingPlan === null ? undefined : allSteps(fencingPlan).map(({ does }) => does);
-  if (steps?.some(({ kind }) => rebuildingSteps.includes(kind)) === false) return undefined;
+  if (steps?.some(({ kind }) => rebuildingSteps.includes(kind)) === false) return undoneWrites;
   const recovery = steps?.find((step) => step.kind === 'force-new-cluster');
   if (recovery === undefined || fencedCopy === undefined || recovery.clusterId !== raft?.clusterId) {
-    return { text: `any writes that only the old data on ${node} has`, isProven: false };
+    return unknownWrites;
   }
   const { commitAtLeast, revisionAtLeast, source } = recovery;
   // Members that boot together elect a leader and announce themselves. That adds log entries, but no revision.
@@ -31,7 +36,7 @@ export function findFencedWrites(
     Math.max(raft.lastEntry?.index ?? 0, raft.appliedIndex) <= commitAtLeast ||
     fencedCopy.newestRevision <= revisionAtLeast ||
     (source?.log !== undefined && fencedCopy.log !== undefined && isDataSubset(fencedCopy, source));
-  if (isKept) return undefined;
+  if (isKept) return undoneWrites;
   const text = `the writes that only ${node} has (its old data is at ${describeRevision(fencedCopy)}, and ${revisionAtLeast} was recovered)`;
   return { text, isProven: true };
 }

@@ -105,7 +105,7 @@ describe('a node left out of a restore', () => {
       // `kept delete --all` keeps the fenced node's manifests, and a restore refuses the node.
       done(await stage.plugin(['kept', 'delete', '--all', ...consent]));
       expect((await stage.plugin(['kept', 'list'])).stdout).toMatch(/^cp3 .*etcd\.yaml/m);
-      const again = await restoring.restore();
+      const again = await restoring.restore('--nodes', 'cp1,cp2,cp3');
       expect(again).toMatchObject({ code: 5 });
       expect(again.stderr).toMatch(/this node is fenced by/);
       // Since Kubernetes 1.33 a kubelet talks to its local API server. That server is stopped, so the kubelet never

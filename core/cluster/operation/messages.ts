@@ -242,6 +242,8 @@ export type NodeState = NodeStateReply & {
   readonly installedUid?: string | undefined;
   /** The plan of `fencedBy`, if it was looked up. Null if no node has it any more. */
   readonly fencingPlan?: Plan | null | undefined;
+  /** The plans of the later operations that have left the node out again. */
+  readonly laterFencingPlans?: readonly (Plan | null)[] | undefined;
 };
 
 /** The part of a `NodeState` that the agent sends. */

@@ -26,7 +26,9 @@ export const restoreFlags = {
   '--different-cluster <name>': 'Allow a snapshot from this other cluster',
   '--allow-non-kubernetes': 'Allow a snapshot that is empty, or has no kube-system namespace',
   ...allowUnsignedFlag,
-  '--nodes <nodes>': multiValueFlag('Restore only to these nodes, and leave the others out: cp1,cp2; default: all'),
+  '--nodes <nodes>': multiValueFlag(
+    'Restore only to these nodes, and leave the others out: cp1,cp2; default: all that are not fenced',
+  ),
   ...deadNodesFlag('Nodes that are powered off for good, to restore without them'),
   '--restart-kubelets': 'Restart the kubelets of the control-plane nodes at the end',
   ...outputFlag('wide, json or yaml'),

@@ -1,6 +1,7 @@
 /** The repairs that give a node a new member, with data from its peers: rejoin, add and replace. */
 import { joinAdvice } from '../../../core/base/errors/advice.ts';
 import { Failure, wrongUsage } from '../../../core/base/errors/failure.ts';
+import { fencesOfNode } from '../../../core/cluster/access/register.ts';
 import { type Cluster, withStates } from '../../cluster/cluster.ts';
 import { findHashDifferences, findRevisionDifferences } from '../../cluster/data-differences.ts';
 import { healthFacts, inspect, quickConnectMs } from '../../cluster/inspect.ts';
@@ -167,9 +168,16 @@ async function withFencingPlan(
 ): Promise<Cluster> {
   const state = cluster.nodeStates.find((candidate) => candidate.node === node);
   if (state?.fencedBy === undefined) return cluster;
-  const replies = await fetchOperation(connection, state.fencedBy, signal);
-  const [operation] = [...replies.values()].flatMap((reply) => (reply instanceof Failure ? [] : reply));
-  return withStates(cluster, [{ ...state, fencingPlan: operation?.plan ?? null }]);
+  const fences = cluster.nodes.flatMap(({ access }) => fencesOfNode(access?.register ?? {}, node));
+  const ids = new Set([state.fencedBy, ...fences.map(({ operation }) => operation)]);
+  const [fencingPlan, ...laterFencingPlans] = await Promise.all(
+    [...ids].map(async (id) => {
+      const replies = await fetchOperation(connection, id, signal);
+      const [operation] = [...replies.values()].flatMap((reply) => (reply instanceof Failure ? [] : reply));
+      return operation?.plan ?? null;
+    }),
+  );
+  return withStates(cluster, [{ ...state, fencingPlan, laterFencingPlans }]);
 }
 
 /** The IDs of the replaced node's members, if they leave before the new member joins. */

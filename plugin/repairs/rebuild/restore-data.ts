@@ -42,7 +42,8 @@ export async function restoreData(
     oldVersion: snapshot.etcdVersion,
     signal,
   });
-  const selection = selectNodes({ nodes: undefined, dead: [] }, { knownNodes: connection.nodes, nodeStates });
+  const allNodes = connection.nodes.map(({ name }) => name);
+  const selection = selectNodes({ nodes: allNodes, dead: [] }, { knownNodes: connection.nodes, nodeStates });
   const nodes = requireRestorableNodes({
     cluster,
     snapshot,

@@ -23,7 +23,7 @@ import {
   type OldMembersInput,
 } from './old-members.ts';
 
-/** The `--nodes` and `--dead` flags. Without `--nodes`, all nodes that aren't dead or bare are restored. */
+/** The `--nodes` and `--dead` flags. Without `--nodes`, all nodes that aren't dead, bare or fenced are restored. */
 export interface NodeSelectionFlags {
   readonly nodes: readonly string[] | undefined;
   readonly dead: readonly string[];
@@ -82,13 +82,16 @@ export function selectNodes(
   });
   const livingNodes = nodeNames.filter((name) => !deadNodes.has(name));
   const nodesWithEtcd = livingNodes.filter((name) => !bareNodes.includes(name));
+  const fencedNodes = new Set(nodeStates.flatMap(({ node, fencedBy }) => (fencedBy === undefined ? [] : [node])));
+  // A fenced node is no longer a member. It keeps its old data until it rejoins, unless no other node is left.
+  const unfencedNodes = nodesWithEtcd.filter((name) => !fencedNodes.has(name));
   // If all are bare, select them anyway, so that the refusal is about what they lack.
-  const selectedNodes = new Set(flags.nodes ?? (nodesWithEtcd.length > 0 ? nodesWithEtcd : livingNodes));
+  const defaultNodes = [unfencedNodes, nodesWithEtcd].find((names) => names.length > 0) ?? livingNodes;
+  const selectedNodes = new Set(flags.nodes ?? defaultNodes);
   if (selectedNodes.size === 0) throw wrongUsage('no node is left to restore to', 'remove one from --dead');
 
   const unselectedNodes = nodeNames.filter((name) => !selectedNodes.has(name));
   const stateByNode = new Map(nodeStates.map((nodeState) => [nodeState.node, nodeState]));
-  const fencedNodes = new Set(nodeStates.flatMap(({ node, fencedBy }) => (fencedBy === undefined ? [] : [node])));
   const nonVoting = new Set([...deadNodes, ...fencedNodes, ...bareNodes]);
   // An agent that runs only in its pod may not start after a reboot. We can't ask the unreachable nodes, so we assume
   // that they are set up like the reachable ones.

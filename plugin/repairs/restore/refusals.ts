@@ -90,12 +90,15 @@ function notReachedRefusal(node: string, failure: Failure): Failure {
   });
 }
 
-/** Whether only fenced nodes remain, because every node of the cluster that fenced them is declared dead. */
+/** Whether only fenced nodes remain, because every node of the cluster that fenced them is dead or bare. */
 function areOnlyFencedNodesLeft({ nodeStates, selection }: SelectedNodes): boolean {
-  const fencedNodes = new Set(nodeStates.flatMap(({ node, fencedBy }) => (fencedBy === undefined ? [] : [node])));
+  const outsiders = new Set([
+    ...nodeStates.flatMap(({ node, fencedBy }) => (fencedBy === undefined ? [] : [node])),
+    ...selection.leftOut.flatMap(({ node, isBare }) => (isBare === true ? [node] : [])),
+  ]);
   return (
-    nodeStates.every(({ node }) => fencedNodes.has(node)) &&
-    selection.leftOut.every(({ node, declaredDead }) => declaredDead || fencedNodes.has(node))
+    nodeStates.every(({ node }) => outsiders.has(node)) &&
+    selection.leftOut.every(({ node, declaredDead }) => declaredDead || outsiders.has(node))
   );
 }
 
@@ -109,7 +112,7 @@ function nodeStateRefusals(nodeState: NodeState, allowsFencedNode: boolean): Fai
         what: `this node is fenced by operation ${fencedBy}, which left it out`,
         why: 'its agent keeps etcd and the API server stopped',
         next: inLines([
-          advise`to restore to the other nodes, list them in --nodes; or bring this one back first: $ kubectl etcd member rejoin ${node}`,
+          advise`restore to the other nodes, by listing only them in --nodes; then bring this one back: $ kubectl etcd member rejoin ${node}`,
           'if all others are gone for good and powered off: list them in --dead to restore to the fenced nodes',
         ]),
       }),

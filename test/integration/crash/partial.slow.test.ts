@@ -96,11 +96,11 @@ describe('restoring two of three nodes', () => {
     const list = expectCode(await scene.plugin('operation', 'list'), 0);
     expect(list.stderr).toMatch(/r-\w+ {3}n3 has been fenced since .*kubectl etcd member rejoin n3$/m);
 
-    // A restore refuses to include the fenced node, and needs no --dead when it covers only the other two.
-    expect(expectCode(await restore(), 5).stderr).toMatch(
+    // A restore refuses to include the fenced node, and leaves it out by default.
+    expect(expectCode(await restore('--nodes', 'n1,n2,n3'), 5).stderr).toMatch(
       /this node is fenced by operation r-\w+, which left it out\n +node +n3/,
     );
-    expectCode(await restore('--nodes', 'n1,n2'), 0);
+    expectCode(await restore(), 0);
     expect(runs('n3')).toBe(false);
     expect(scene.keysOn('n1')).toEqual(['/kept']);
   });

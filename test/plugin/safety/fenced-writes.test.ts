@@ -49,4 +49,14 @@ describe("a fenced node's data", () => {
     const writes = findFencedWrites({ node: 'cp2', raft, fencingPlan, fencedCopy });
     expect(writes?.isProven).toBe({ kept: undefined, lost: true, 'in doubt': false }[expected]);
   });
+
+  test.each<[later: string, Plan | null, RaftState, isProven: boolean | undefined]>([
+    ['a recovery', recovery, behind, undefined],
+    ['a restore', { ...restore, kind: 'restore' }, behind, false],
+    ['a forgotten operation', null, behind, false],
+    ['a restore, and it was ahead anyway', { ...restore, kind: 'restore' }, ahead, true],
+  ])('is judged again if it was also left out by %s', (_, later, raft, isProven) => {
+    const writes = findFencedWrites({ node: 'cp2', raft, fencingPlan: recovery, laterFencingPlans: [later] });
+    expect(writes?.isProven).toBe(isProven);
+  });
 });

@@ -82,6 +82,11 @@ test('a restore leaves out the bare machines', () => {
   expect(restorableNames([nodeStateOf('cp1'), bare('cp2'), bare('cp3')])).toEqual(['cp1']);
 });
 
+test('a restore takes the fenced nodes if all others are bare', () => {
+  const fenced = ['cp2', 'cp3'].map((node) => nodeStateOf(node, { fencedBy: 'v-2345', status: undefined }));
+  expect(restorableNames([bare('cp1'), ...fenced])).toEqual(['cp2', 'cp3']);
+});
+
 test('if all etcd machines are bare, a restore lists what one of them needs', () => {
   const workload = { by: 'systemd', component: 'kube-apiserver', unit: 'kube-apiserver.service' } as const;
   const apiServer = withoutEtcd('api1', { etcdServers: { list: 'https://10.0.0.11:2379', workload } });

@@ -44,11 +44,18 @@ describe('fenced nodes', () => {
     expect(requireRestorableNodes(asking(['cp1'])).map(({ name }) => name)).toEqual(['cp2', 'cp3']);
   });
 
-  test('are refused while another node answers or is merely silent', () => {
+  const restoredOf = (nodeStates: NodeState[]) =>
+    requireRestorableNodes(inspection({ nodeStates })).map(({ name }) => name);
+
+  test('are left out by default', () => {
+    expect(restoredOf([without(cp(1), 'status', 'raft', 'members'), ...fenced])).toEqual(['cp1']);
+  });
+
+  test('are refused in --nodes while another node answers or is merely silent', () => {
     expect(refusalOf(asking([])).message).toMatch(/this node is fenced by operation r-2345/);
-    expect(refusalOf(inspection({ nodeStates: [cp(1), ...fenced] })).message).toMatch(
-      /this node is fenced by operation r-2345/,
-    );
+    const nodeStates = [cp(1), ...fenced];
+    const selection = selectNodes({ nodes: ['cp1', 'cp2', 'cp3'], dead: [] }, { knownNodes, nodeStates });
+    expect(refusalOf(inspection({ nodeStates, selection })).message).toMatch(/this node is fenced by operation r-2345/);
   });
 });
 
@@ -183,6 +190,7 @@ describe('individual refusals', () => {
             ...(['etcd', 'places', 'etcdVersion', 'tool', 'members'] as const),
           ),
         ],
+        selection: inspection().selection,
       },
       /^cp3: this node is fenced by operation r-2345/,
     ],
