@@ -162,7 +162,13 @@ testAll.each([
   await expectNoCopyLeft();
 });
 
-const steps = ['stage.n1.receive', 'stage.n2.receive', 'prepare.n3.safeguard', 'prepare.n1.build', 'prepare.n2.build'];
+const steps = [
+  'stage.n1.receive',
+  'stage.n2.receive',
+  'prepare.n1.build',
+  'prepare.n2.build',
+  'save-old-data.n1.save-old-data',
+];
 
 testEach(steps, [])('continues after the agent is killed during the step %s', async (step) => {
   await expectRestored(await scene.killAgentAt(step, fromFile));
