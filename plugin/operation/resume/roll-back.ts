@@ -2,6 +2,7 @@
 import type { Message } from '../../../core/base/errors/advice.ts';
 import { advise, type Failure } from '../../../core/base/errors/failure.ts';
 import { allSteps, type NodeStep, type Plan, type Step, type StepKind } from '../../../core/cluster/operation/plan.ts';
+import { isEtcd } from '../../../core/cluster/operation/workload.ts';
 import type { OperationGoal, OperationResult } from '../../../core/cluster/operation/coordinator-messages.ts';
 import type { StepState } from '../../../core/cluster/operation/state.ts';
 import { isApiServer } from '../../../core/cluster/operation/workload.ts';
@@ -112,10 +113,18 @@ export function describeRollback({ plan, state, unreached }: MergedOperation): {
     '',
   ]);
   const isForced = mayHaveServedNewData(plan, silentNodes, state);
+  const undoneSteps = phases.flatMap(({ steps }) => steps.map(({ does }) => does));
+  // No API server has seen the new data, but etcd may have other clients.
+  const hasNewDataRun =
+    undoneSteps.some(({ kind }) => kind === 'exchange') &&
+    undoneSteps.some((step) => step.kind === 'start' && step.workloads.some(isEtcd));
+  const unforcedLoss = hasNewDataRun
+    ? 'any writes that went straight to etcd since it started on the new data'
+    : 'no data';
   const stakes = {
     cluster: plan.cluster.name,
     stops: describeStops(phases.map((phase) => ({ ...phase, inTurn: false, steps: phase.steps.flatMap(stopOfUndo) }))),
-    loses: isForced ? `${whyNoRollback}: ${forcedRollbackLoss}` : 'no data',
+    loses: isForced ? `${whyNoRollback}: ${forcedRollbackLoss}` : unforcedLoss,
   };
   return { lines: text, stakes };
 }

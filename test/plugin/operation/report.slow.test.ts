@@ -168,7 +168,12 @@ test('a rollback lists what it will undo, last step first', () => {
     '  4 stop-api     n1 n2 n3   start the API server and the scheduler as before',
     '  5 prepare      n1 n2 n3   remove the preparations',
   ]);
-  expect(stakes).toMatchObject({ stops: 'etcd on n1', loses: 'no data' });
+  expect(stakes).toMatchObject({ stops: 'etcd on n1', loses: expect.stringContaining('straight to etcd') });
+});
+
+test('a rollback loses nothing before etcd has started on the new data', () => {
+  const operation = restoreAt(upTo('exchange'), upTo('exchange'), upTo('exchange'));
+  expect(describeRollback(operation).stakes).toMatchObject({ loses: 'no data' });
 });
 
 /** Runs a printed command with exactly its flags. */
