@@ -33,7 +33,9 @@ export function parseObjectArguments(
     reason: 'wrong-usage',
     what: `${JSON.stringify(resource)} is not an object name`,
     why: 'give a resource and a name: deployment cart, or deployment/cart',
-    next: advise`$ kubectl etcd snapshot get --help`,
+    next: resource.startsWith('/')
+      ? advise`to read a raw key: $ kubectl etcd snapshot keys SNAPSHOT ${resource} --values`
+      : advise`$ kubectl etcd snapshot get --help`,
   });
 }
 

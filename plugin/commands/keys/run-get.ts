@@ -36,6 +36,9 @@ export async function runGet(options: Options): Promise<ExitCode> {
       advise`$ kubectl etcd get --help`,
     );
   }
+  if (flags.prefix === true && flags.keysOnly === true && options.hasFormat && format === 'yaml') {
+    throw wrongUsage('--keys-only cannot be used with --prefix and -o yaml', 'use -o json, or leave out -o');
+  }
   const limit = parseLimit(flags.limit);
   if (flags.printValueOnly === true) return await printValues(options, { revision, limit });
   const firstQuery = flags.prefix === true ? undefined : { keys: candidateKeys(options), values: true };

@@ -87,6 +87,7 @@ describe('kubectl etcd snapshot', () => {
       [['status', import.meta.filename], 1, /is not a bbolt database\n +why +it looks like text/],
     ],
     others: [
+      [['get', kubernetes, '/raw'], 2, /snapshot keys SNAPSHOT \/raw --values/],
       [['get', kubernetes, 'pod'], 2, /"pod" is not an object name/],
       [['get', kubernetes, 'pod/a', 'pod/b'], 2, /takes one object, but got "pod\/a" and "pod\/b"/],
       [['get', kubernetes, 'pod', 'none', '-o', 'yml'], 2, /-o takes yaml, json, raw\n/],
