@@ -2,6 +2,7 @@
 import { expect } from '@jest/globals';
 import { kill } from '../faults/disasters/control-plane.ts';
 import { testAll } from '../support/local/tier.ts';
+import { eventually } from '../support/local/until.ts';
 import { expectKubectlWorks, fix, type } from './bad-night.ts';
 import { useOwnLab } from './own-lab.ts';
 import { confirmed, storyMs, type Stranger } from './stranger.ts';
@@ -21,6 +22,9 @@ testAll(
   'doctor ends with one command, whose dry run rehearses and changes nothing',
   async () => {
     keysBefore = await user.shell('cp1', sharedKeys);
+    // A database whose last write came within 15 s of its creation looks like a copy, and the lab has only just made it.
+    const age = 'echo $(($(date +%s) - $(stat -c %W /var/lib/etcd/member/snap/db)))';
+    await eventually(async () => expect(Number(await user.shell('cp1', age))).toBeGreaterThan(35));
     const stop = `systemctl stop kubelet; ${kill('etcd kube-apiserver kube-controller-manager kube-scheduler')}`;
     await Promise.all(user.names.map((node) => user.shell(node, stop)));
     await user.shell('cp1', 'rm -r /etc/kubernetes; mv /var/lib/etcd /var/lib/etcd.bak; systemctl start kubelet');
