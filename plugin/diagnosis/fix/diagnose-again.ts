@@ -6,6 +6,7 @@ import { Failure, catchFailure, refusalFailure, isOneOf } from '../../../core/ba
 import { keepPolling, pollUntil } from '../../../core/base/time/poll.ts';
 import { type Cluster, reachableNode, reachableNodes } from '../../cluster/cluster.ts';
 import { canCompareHash } from '../../cluster/data-differences.ts';
+import { findGaps } from '../../cluster/whole.ts';
 import type { RuleName } from '../parts.ts';
 import { isSameRepair, type Remedy } from '../remedy.ts';
 import { weighRemedy } from '../weigh-remedy.ts';
@@ -55,13 +56,19 @@ export async function diagnoseWhenSettled(inspector: Inspector, isAfterRemedy: b
       );
     // A new pod or an API server takes longer to start than a member.
     const isComponentStarting =
-      diagnosis.findings.some(({ rule }) => rule === 'component-starting') &&
+      (diagnosis.findings.some(({ rule }) => rule === 'component-starting') ||
+        (isAfterRemedy && isComponentReturning(diagnosis.inspection))) &&
       runnableRemedies(diagnosis.findings).every((remedy) => remedy.kind === 'start');
     if (isComponentStarting && performance.now() < deadlineMs + componentStartTimeoutMs) {
       await sleep(1_000, undefined, { signal });
     } else if (!isChanging || (performance.now() > deadlineMs && inspectionCount >= minInspections)) return diagnosis;
     await sleep(500, undefined, { signal });
   }
+}
+
+/** A controller that is restarting is no finding, but the cluster isn't whole without it. */
+function isComponentReturning(cluster: Cluster): boolean {
+  return findGaps(cluster, []).some(({ kind, mayClose }) => kind === 'component' && mayClose === true);
 }
 
 /**
