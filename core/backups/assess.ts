@@ -210,7 +210,7 @@ function withoutStaleWarning(
  * Each node's last run, if it failed and the failure still applies. A successful backup on any node clears a failure if
  * it ended after the failed run began, because the two runs may have competed for a file name. `member-outside` is not
  * cleared this way, because it needs manual repair.
- * @param fullBackups if `runs` are increments: the schedule's other runs, which clear only the failures of an outage.
+ * @param fullBackups if `runs` are increments, the schedule's full backups. They clear only failures from an outage.
  */
 function unresolvedFailures(runs: readonly RunRecord[], fullBackups: readonly RunRecord[] = []): RunRecord[] {
   const isResolved = (failedRun: RunRecord) =>
@@ -224,7 +224,7 @@ function unresolvedFailures(runs: readonly RunRecord[], fullBackups: readonly Ru
   return lastRunPerNode.filter((run) => run.result === 'failed' && !isResolved(run));
 }
 
-/** Whether the run failed because etcd didn't serve, which says nothing against the next increment. */
+/** Whether the run failed only because etcd was unavailable, so that the next increment may well succeed. */
 export function failedInOutage({ failure }: RunRecord): boolean {
   return isOneOf(failure?.reason, 'etcd-silent', 'snapshot-behind');
 }

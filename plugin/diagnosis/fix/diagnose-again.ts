@@ -66,7 +66,7 @@ export async function diagnoseWhenSettled(inspector: Inspector, isAfterRemedy: b
   }
 }
 
-/** A controller that is restarting is no finding, but the cluster isn't whole without it. */
+/** doctor doesn't report a controller that is restarting, but the cluster isn't whole until it is back. */
 function isComponentReturning(cluster: Cluster): boolean {
   return findGaps(cluster, []).some(({ kind, mayClose }) => kind === 'component' && mayClose === true);
 }

@@ -5,7 +5,7 @@ import { controlPlaneOf } from '../../repairs/config-repair/control-planes.ts';
 import { diagnose } from '../checked.ts';
 import { inspected } from '../inspections.ts';
 
-test('after a repair, waits for a scheduler that is starting, although that is no finding', async () => {
+test('after a repair, waits for a scheduler that is starting, although doctor does not report it', async () => {
   const looks = [{ 'kube-scheduler': { state: 'starting' } } as const, {}].map((troubles) => {
     const ofNodes = [troubles, {}, {}].map((own) => ({ controlPlane: controlPlaneOf(own) }));
     const inspection = inspected([], { ofNodes });

@@ -82,7 +82,7 @@ test('a restore leaves out the bare machines', () => {
   expect(restorableNames([nodeStateOf('cp1'), bare('cp2'), bare('cp3')])).toEqual(['cp1']);
 });
 
-test('a restore takes the fenced nodes if all others are bare', () => {
+test('restores to the fenced nodes if all other machines are bare', () => {
   const fenced = ['cp2', 'cp3'].map((node) => nodeStateOf(node, { fencedBy: 'v-2345', status: undefined }));
   expect(restorableNames([bare('cp1'), ...fenced])).toEqual(['cp2', 'cp3']);
 });

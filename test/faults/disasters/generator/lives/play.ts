@@ -153,7 +153,7 @@ class Player {
       case 'rebuild':
         for (const name of names) this.#dead.delete(name);
         await happens(kind === 'return' ? 'boot' : 'wipe', names);
-        // New processes get their agents as from `install`, after which a retired machine is no longer a node.
+        // Reinstalling a process also does what `install` does: the agents forget retired machines.
         for (const name of kind === 'return' ? [] : this.#retired) this.#dead.delete(name);
         return;
       case 'move':
