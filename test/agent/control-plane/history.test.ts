@@ -111,6 +111,17 @@ test.each([
 });
 
 test.each([
+  ['Leaderelection lost', '2026-11-21T09:58:40Z', false],
+  ['Leaderelection lost', '2026-11-21T09:57:00Z', true],
+  ['panic: runtime error', '2026-11-21T09:58:40Z', true],
+])('a scheduler that exits with "%s", whose API server started at %s, is in a loop: %s', (error, startedAt, isLoop) => {
+  const endedAt = '2026-11-21T10:00:00Z';
+  const restartLoop = { restarts: 4, endedBy: 'itself', livedMs: 60_000, endedAt, error } as const;
+  const scheduler = componentOf('kube-scheduler', { restartLoop });
+  expect(isLoopCausedByDependency(scheduler, [componentOf('kube-apiserver', { startedAt })])).toBe(!isLoop);
+});
+
+test.each([
   ['loading audit policy file: rules[0].level: Unsupported value', 5, true],
   ['loading audit policy file: rules[0].level: Unsupported value', -5, false],
   ['oidc-issuer-url and oidc-client-id must be specified together', 5, true],
