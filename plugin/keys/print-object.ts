@@ -42,11 +42,12 @@ export async function formatStoredObject(
       next: advise`to read the object, restore the snapshot to a cluster whose API server has that key; to print the bytes as stored: ${options.rawCommand()}`,
     });
   }
-  if (storedObject.form === 'other') {
+  // Another program's JSON is text to us. Printing it as an object would rewrite its numbers, and hide its key.
+  if (storedObject.form === 'other' || (storedObject.form === 'json' && storedObject.kind === '')) {
     throw new Failure({
       reason: 'value-undecodable',
       what: `cannot decode ${title}`,
-      why: storedObject.why,
+      why: storedObject.form === 'other' ? storedObject.why : 'its JSON has no kind, so it is not a Kubernetes object',
       next: advise`to print the bytes as stored: ${options.rawCommand()}`,
     });
   }
