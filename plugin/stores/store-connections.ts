@@ -237,9 +237,14 @@ export function connectThroughAgents(resolvedStore: ResolvedStore, connection: C
   const locality = kind === 'node' ? 'node' : 'shared';
   const agents = nodesWithAgent(connection);
   if (agents.length === 0) throw noAgentFailure(url);
+  // A reinstalled machine doesn't know the stores by name, but its directory may have survived on another disk.
+  const referenceFor = (node: string): StoreReference =>
+    kind === 'node' && connection.toInstall?.nodes.includes(node) === true
+      ? { definition: { url } }
+      : resolvedStore.reference;
   return new StoreConnections(
     agents.map(
-      (agent) => new AgentProxiedStore({ connection, agent, reference: resolvedStore.reference, url, locality }),
+      (agent) => new AgentProxiedStore({ connection, agent, reference: referenceFor(agent.name), url, locality }),
     ),
     resolvedStore,
   );

@@ -134,6 +134,8 @@ story(
     await expectWhole();
     expect(report).toContain(`restore latest --store offsite --identity KEY_FILE ${allMachines.join(' ')}`);
     await run(0, 'schedule', 'remove', 'main');
+    // Its server stops with this story, and every later recovery would doubt that it has the newest data.
+    await run(0, 'store', 'remove', 'offsite');
   },
 );
 
