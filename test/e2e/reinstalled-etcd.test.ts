@@ -135,7 +135,7 @@ story(
     expect(report).toContain(`restore latest --store offsite --identity KEY_FILE ${allMachines.join(' ')}`);
     await run(0, 'schedule', 'remove', 'main');
     // Its server stops with this story, and every later recovery would doubt that it has the newest data.
-    await run(0, 'store', 'remove', 'offsite');
+    await run(0, 'store', 'remove', 'offsite', ...consent);
   },
 );
 
@@ -188,7 +188,7 @@ story('a key or a machine that is missing from the newest backup is found in an 
   const restored = await run([0, 3], 'restore', 'latest', '--store', 'older', ...allMachines, ...consent);
   expect(restored).toMatch(/Those of etcd3 come from [^]*the cluster is whole: all 3 members vote, and the API/);
   await run(0, 'schedule', 'remove', 'older');
-  await run(0, 'store', 'remove', 'older');
+  await run(0, 'store', 'remove', 'older', ...consent);
   await expectThreeVoters();
 });
 
