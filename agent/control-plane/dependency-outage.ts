@@ -20,7 +20,7 @@ const dependenciesByRole: Partial<Record<ComponentRole, readonly ComponentRole[]
 
 const etcdUnavailablePattern = /error creating (?:leases|storage factory)/i;
 
-/** How long a restarted API server may take to serve again, and the kubelet to start the controllers that had lost it. */
+/** How long after an API server's restart the controllers may need to start again. */
 const resumeWithinMs = 60_000;
 
 /** Whether a component kept exiting only because a dependency was down, as happens after a boot or during an outage. */
@@ -32,8 +32,8 @@ export function isLoopCausedByDependency(
   const { endedAt = '', livedMs = 0, error = '' } = restartLoop;
   // These hooks wait for etcd's quorum. An API server that is ready has got past all of them.
   if (role === 'kube-apiserver' && state === 'working' && error.includes('PostStartHook')) return true;
-  // If a controller's last run was its first since the dependency's restart, that restart explains its earlier exit. It
-  // has then lost its lease only once without a known reason, as when an etcd machine dies, and that is no loop.
+  // If a controller's last run began soon after a dependency restarted, that restart explains the exit before it. This
+  // leaves a single lost lease, as when an etcd machine dies, which isn't a loop.
   const sinceMs = Date.parse(endedAt) - livedMs - (/leader ?elect/i.test(error) ? resumeWithinMs : 0);
   const wasDown = (other: ObservedComponent) =>
     (other.state !== 'working' && other.state !== 'unknown') || Date.parse(other.startedAt ?? '') > sinceMs;

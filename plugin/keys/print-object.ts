@@ -42,7 +42,7 @@ export async function formatStoredObject(
       next: advise`to read the object, restore the snapshot to a cluster whose API server has that key; to print the bytes as stored: ${options.rawCommand()}`,
     });
   }
-  // Another program's JSON is text to us. Printing it as an object would rewrite its numbers, and hide its key.
+  // Treat other programs' JSON as text. Printing it as an object would rewrite its numbers and hide its key.
   if (storedObject.form === 'other' || (storedObject.form === 'json' && storedObject.kind === '')) {
     throw new Failure({
       reason: 'value-undecodable',

@@ -134,7 +134,7 @@ story(
     await expectWhole();
     expect(report).toContain(`restore latest --store offsite --identity KEY_FILE ${allMachines.join(' ')}`);
     await run(0, 'schedule', 'remove', 'main');
-    // Its server stops with this story, and every later recovery would doubt that it has the newest data.
+    // This store's server stops when the story ends, so later recoveries would warn that they can't check it.
     await run(0, 'store', 'remove', 'offsite', ...consent);
   },
 );
