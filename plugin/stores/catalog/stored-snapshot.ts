@@ -103,12 +103,21 @@ export async function readCatalog(
   };
 }
 
-/** Merges duplicates, which appear when one volume is mounted on several nodes. */
+/**
+ * Merges duplicates, which appear when one volume is mounted on several nodes. A chain must lie within one node's
+ * listing, and some nodes see a new increment later than others. So a file counts for the node with the freshest listing.
+ */
 function mergeDuplicates(entries: Catalog['entries']): Catalog['entries'] {
   const identityOf = ({ entry }: Catalog['entries'][number]) =>
     JSON.stringify([entry.name, entry.sizeBytes, entry.modifiedAt, entry.kind]);
+  const newestMsByStore = new Map<StoreConnection, number>();
+  const newestMsOf = ({ store }: Catalog['entries'][number]) => newestMsByStore.get(store) ?? 0;
+  for (const listed of entries) {
+    if (listed.entry.kind !== 'snapshot') continue;
+    newestMsByStore.set(listed.store, Math.max(newestMsOf(listed), Date.parse(listed.entry.modifiedAt)));
+  }
   return [...Map.groupBy(entries, identityOf).values()].flatMap((duplicates) => {
-    const [first] = duplicates;
+    const [first] = duplicates.toSorted((a, b) => newestMsOf(b) - newestMsOf(a));
     if (first === undefined) return [];
     const nodes = duplicates.flatMap(({ store }) => store.node ?? []).sort();
     return [nodes.length === 0 ? first : { ...first, nodes }];

@@ -8,6 +8,7 @@ import { findStoredSnapshot, readCatalog } from '../../../plugin/stores/catalog/
 import type { SignatureChecker } from '../../../plugin/stores/catalog/trust.ts';
 import { DirectStore, StoreConnections } from '../../../plugin/stores/store-connections.ts';
 import type { CatalogEntry } from '../../../plugin/stores/store-connection.ts';
+import { backupAt, type Backup } from '../../support/suites/backup-chains.ts';
 import { MemoryStore } from '../../support/suites/memory-store.ts';
 import { store } from '../backups/catalogs.ts';
 import { manifestOf, prod } from '../repairs/restore/facts.ts';
@@ -53,6 +54,29 @@ test('reads only the entries that could be the newest', async () => {
   const stores = new StoreConnections([{ ...store, list }], unnamed);
   expect(await findStoredSnapshot(stores, 'latest', wanted)).toMatchObject({ name: '2026-11-27T10:00:00.000Z' });
   expect(read).toBe(3);
+});
+
+test.each(['cp1', 'cp2', 'cp3'])('on a shared volume, finds an increment that only %s sees yet', async (writer) => {
+  const full = backupAt(0);
+  const first = backupAt(1, { after: full });
+  const second = backupAt(2, { after: first });
+  const listingOf = (backups: readonly Backup[]) => () =>
+    ReadableStream.from(backups.map((backup) => ({ ...backup, modifiedAt: backup.modifiedAt.toISOString() })));
+  const nodes = ['cp1', 'cp2', 'cp3'].map((node) => ({
+    ...store,
+    node,
+    list: listingOf(node === writer ? [second, first, full] : [first, full]),
+  }));
+  const doubts: unknown[] = [];
+  const found = await findStoredSnapshot(new StoreConnections(nodes, unnamed), 'latest', {
+    cluster: () => Promise.resolve(full.manifest.cluster),
+    trust: signatureChecker,
+    terminal: { note: () => undefined, doubt: (text: unknown) => void doubts.push(text) },
+    signal,
+  });
+  expect(doubts).toEqual([]);
+  expect(found.links?.map(({ name }) => name)).toEqual([full.name, first.name, second.name]);
+  expect(found.store.node).toBe(writer);
 });
 
 describe('latest in a store whose files were all copied after the last backup', () => {
