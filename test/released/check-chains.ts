@@ -11,7 +11,7 @@ import type { Trial } from './trial.ts';
 
 const chains = ['./chain-store', './sealed-chain-store'] as const;
 
-/** etcd's contents right after a full snapshot or an increment was saved. */
+/** etcd's contents right after a backup was saved, or within an increment that has marks. */
 export interface Moment {
   readonly time: string;
   readonly contents: Contents;

@@ -1,6 +1,7 @@
 /** Makes the samples of chains: full snapshots with small and merged increments. */
 import { mkdirSync, readdirSync, renameSync, writeFileSync } from 'node:fs';
 import { basename, join } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
 import type { Change, Moment } from './check-chains.ts';
 import { consent } from './cluster.ts';
 import { manifestsIn, replacedIn } from './manifests.ts';
@@ -43,7 +44,7 @@ export async function increments(recipient: string): Promise<void> {
   await savedMoment();
   const mergedMs = Date.now();
   await change('changed');
-  moments.push(await savedMoment());
+  moments.push(await savedMoment(), await momentWithinIncrement());
 
   // Pause until the next merge is due, so that the samples don't fill up with empty increments.
   await setBoth('--suspend');
@@ -80,6 +81,25 @@ async function savedMoment(): Promise<Moment> {
     () => names.every((name) => manifestsIn(`${name}-store`).some(({ revision }) => revision === now)),
     150_000,
   );
+  return await momentNow();
+}
+
+/** A state at which no backup ends, so only an increment's marks can find it. Call it right after a backup. */
+async function momentWithinIncrement(): Promise<Moment> {
+  await cluster.etcdctl('n1', 'put', '/plain/brief', 'between two backups');
+  const revision = await revisionNow();
+  await sleep(1_000);
+  const moment = await momentNow();
+  await sleep(2_000);
+  await cluster.etcdctl('n1', 'del', '/plain/brief');
+  await savedMoment();
+  if (names.some((name) => manifestsIn(`${name}-store`).some((manifest) => manifest.revision === revision))) {
+    throw new Error(`a backup ends at revision ${revision}; make the samples again, on a quiet machine`);
+  }
+  return moment;
+}
+
+async function momentNow(): Promise<Moment> {
   await secondPasses();
   return { time: new Date().toISOString().replace(/\.\d+/, ''), contents: await cluster.contents('n1') };
 }
