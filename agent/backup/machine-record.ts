@@ -33,7 +33,7 @@ const recordSchema = v.object({ ...machineSchema.entries, rebuiltAt: v.optional(
 interface Dependencies {
   readonly node: string;
   readonly stateDirectory: string;
-  readonly history: BackupHistoryKeeper;
+  readonly history: Pick<BackupHistoryKeeper, 'current' | 'merge'>;
   readonly isEnrolled: () => boolean;
   readonly readMachine: () => Promise<Machine>;
 }

@@ -6,7 +6,7 @@ import { downloading } from './closed-network.ts';
 import { run } from './command.ts';
 import { checkout } from './where.ts';
 
-const release = { version: '0.4.0', commit: '5df1eb98c' };
+export const release = { version: '0.4.0', commit: '5df1eb98c' };
 
 /**
  * The folder with the release's source and its dist/. Needs Git's history and npm's registry the first time, unless

@@ -19,6 +19,8 @@ export function furnish(node: string, sample: string): void {
   mkdirSync(folderOf(node));
   for (const name of ['state', 'pki']) copyPrivately(join(sample, name), join(folderOf(node), name));
   copyPrivately(join(root, 'etcd-pki', node), join(folderOf(node), 'pki'));
+  // With the record of the machine that made the sample, the agent would take itself for a clone.
+  rmSync(join(folderOf(node), 'state/backup/machine.json'), { force: true });
   const built = join(sample, 'data-kubectl-etcd.tar.gz');
   if (existsSync(built)) execFileSync('tar', ['-C', folderOf(node), '-xzSf', built]);
 }

@@ -1,10 +1,11 @@
 /** Checks that the agents still know which backups are their cluster's. They silently drop a history that they can't read. */
-import { readFileSync } from 'node:fs';
+import { existsSync, readFileSync } from 'node:fs';
 import { basename, join } from 'node:path';
 import * as v from 'valibot';
-import { backupHistory } from '../../core/data/snapshot/lineage.ts';
+import { MachineRecord } from '../../agent/backup/machine-record.ts';
+import { backupHistory, emptyHistory } from '../../core/data/snapshot/lineage.ts';
 import { parseManifest } from '../../core/data/snapshot/manifest.ts';
-import { nodes, readJson } from './cluster.ts';
+import { copyPrivately, nodes, readJson } from './cluster.ts';
 import { differenceOf } from './compare.ts';
 import { manifestsIn } from './manifests.ts';
 import { root } from './processes.ts';
@@ -30,6 +31,22 @@ export async function checkHistory(trial: Trial): Promise<void> {
   await trial.exits(0, ['snapshot', 'copy', 'latest', '--store', `node://${root}/forked-store`, './latest-of-fork']);
   const copied = manifestsIn('latest-of-fork').map(({ file }) => basename(file));
   trial.same("latest, beside a clone's newer backup", [own], copied);
+}
+
+/** An agent replaces a record of its machine that it can't read, and a clone would then delete the original's backups. */
+export async function checkMachineRecord(trial: Trial): Promise<void> {
+  const records = join(samples, trial.version, 'n1/state/backup');
+  if (!existsSync(join(records, 'machine.json'))) return;
+  copyPrivately(records, join(root, 'clone/backup'));
+  const record = new MachineRecord({
+    node: 'n1',
+    stateDirectory: join(root, 'clone'),
+    history: { current: emptyHistory, merge: () => Promise.reject(new Error('nobody has answered')) },
+    isEnrolled: () => true,
+    readMachine: () => Promise.resolve({ addresses: [], etcdAddresses: ['127.83.0.9:12379'] }),
+  });
+  const differences = ['its etcd has moved from 127.83.0.1:12379, 127.83.0.1:12380 to 127.83.0.9:12379'];
+  trial.same('machine.json on a clone', { differences }, (await record.check()) ?? null);
 }
 
 /** If an answer to `--accept` were lost, the verdict would turn red again, and adopted backups would never expire. */

@@ -101,7 +101,7 @@ export async function operations(): Promise<void> {
 
   for (const node of ['n2', 'n3']) await cluster.powerOff(node);
   await plugin(['snapshot', 'save', '--node', 'n1', 'files/unconfirmed.db'], 3);
-  await plugin(['recover', '--node', 'n1', '--dead', 'n2', '--dead', 'n3', ...consent]);
+  await plugin(['recover', '--node', 'n1', '--dead', 'n2', '--dead', 'n3', ...consent], 3);
   for (const node of ['n2', 'n3']) {
     cluster.startDescribed(node);
     cluster.startAgent(node);

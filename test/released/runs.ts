@@ -2,6 +2,7 @@
 import { readdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { messageOf } from '../../core/base/errors/failure.ts';
+import { release } from '../lab/last-release.ts';
 import {
   furnish,
   dataGone,
@@ -17,7 +18,7 @@ import { openChains, restoreChains, searchChains } from './check-chains.ts';
 import { checkControlPlane } from './check-control-plane.ts';
 import { followDeclaration, recognizeRestoredDeclaration } from './check-declaration.ts';
 import { checkFiles } from './check-files.ts';
-import { checkAcceptances, checkHistory } from './check-history.ts';
+import { checkAcceptances, checkHistory, checkMachineRecord } from './check-history.ts';
 import { decryptOnNode, searchIndex } from './check-index.ts';
 import { otherCommands, withHungAgent, withMovedData, withoutQuorum, withTakenPort } from './check-output.ts';
 import { runScripts } from './check-scripts.ts';
@@ -34,13 +35,13 @@ export interface Found {
 }
 
 interface Scope {
-  /** The commands that need no samples run only with the newest version, because once is enough. */
-  readonly isNewest: boolean;
+  /** The commands that need no samples run only once, with the version that users upgrade from. */
+  readonly isLastRelease: boolean;
   /** Whether the backups are restored, besides being opened and compared with what etcd had. */
   readonly shouldRestore: boolean;
 }
 
-/** @param isQuick whether to restore the backups of only the oldest and the newest version. */
+/** @param isQuick whether to restore the backups of only the oldest version, the last release and the newest. */
 export async function runAll({ isQuick = false } = {}): Promise<Found> {
   const lines = new Set<string>();
   const breaks: string[] = [];
@@ -52,10 +53,10 @@ export async function runAll({ isQuick = false } = {}): Promise<Found> {
     const cluster = await Cluster.open();
     const stop = () => void cluster.close().then(() => process.exit(130));
     for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.once(signal, stop);
-    const isNewest = version === versions.at(-1);
-    const shouldRestore = !isQuick || isNewest || version === versions[0];
+    const isLastRelease = version === release.version;
+    const shouldRestore = !isQuick || isLastRelease || version === versions[0] || version === versions.at(-1);
     try {
-      await checkVersion(new Trial(cluster, version, lines, breaks), { isNewest, shouldRestore });
+      await checkVersion(new Trial(cluster, version, lines, breaks), { isLastRelease, shouldRestore });
     } catch (error) {
       breaks.push(`${version}: ${messageOf(error).trim().split('\n', 1).join()}`);
     } finally {
@@ -84,6 +85,7 @@ async function checkVersion(trial: Trial, scope: Scope): Promise<void> {
     if (has('moments.json')) await openChains(trial);
     if (has('indexed.json')) await searchIndex(trial);
     if (has('accepted')) checkAcceptances(trial);
+    await checkMachineRecord(trial);
     if (has('node-disk')) await checkRememberedFiles(trial);
     if (has('control-plane')) await checkControlPlane(trial);
     if (has('declaration')) await followDeclaration(trial);
@@ -92,7 +94,7 @@ async function checkVersion(trial: Trial, scope: Scope): Promise<void> {
   for (const result of both) if (result.status === 'rejected') throw result.reason;
 }
 
-async function checkCluster(trial: Trial, { isNewest, shouldRestore }: Scope): Promise<void> {
+async function checkCluster(trial: Trial, { isLastRelease, shouldRestore }: Scope): Promise<void> {
   await trial.cluster.untilServing(...nodes);
   await agentState(trial);
   if (has('job.json')) await coordination(trial);
@@ -107,7 +109,7 @@ async function checkCluster(trial: Trial, { isNewest, shouldRestore }: Scope): P
   if (has('changes.json')) await searchChains(trial);
   if (has('access-backup.json')) await roles(trial);
   if (has('indexed.json')) await decryptOnNode(trial);
-  if (!isNewest) return;
+  if (!isLastRelease) return;
   await otherCommands(trial);
   await runScripts(trial);
   await withHungAgent(trial);
