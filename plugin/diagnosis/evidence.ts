@@ -61,10 +61,12 @@ export function withEvidence(finding: Finding, cluster: Cluster): Finding {
   const [causeClues, otherClues] = [clues.filter(isCause), clues.filter((clue) => !isCause(clue))];
   const linesOf = (sources: readonly Pick<Clue, 'evidence'>[]) => sources.flatMap(({ evidence }) => evidence);
   const causeSteps = causeClues.flatMap(({ steps = [] }) => steps);
+  // A short report keeps only the first line, so a cause that a check has proven comes before the clues.
+  const causes = finding.proof?.by === 'check' ? [finding, ...causeClues] : [...causeClues, finding];
   const withClues = {
     ...finding,
     files: [...(finding.files ?? []), ...nodeClues.flatMap(({ file }) => file ?? [])],
-    evidence: linesOf([...causeClues, finding, ...otherClues]),
+    evidence: linesOf([...causes, ...otherClues]),
   };
   const isComponentDown = componentDownRules.includes(finding.rule);
   const hasRemedy = (finding.remedies?.length ?? 0) > 0;

@@ -194,6 +194,16 @@ test.each<[string, Troubles, DependencyTest[], RegExp]>([
   expect(found(clusterWith(troubles, { tests }), 'component-down').commands.join('\n')).toMatch(steps);
 });
 
+test('names a proven cause before the sandbox error that follows from it', () => {
+  const cluster = clusterWith(
+    { etcd: { state: 'stopped', cgroupMismatch } },
+    { podError: { by: 'the kubelet', text: 'no sandbox' } },
+  );
+  const { evidence } = found(cluster, 'component-down');
+  expect(evidence[0]).toContain('the kubelet uses the cgroupfs cgroup driver, but containerd uses systemd');
+  expect(evidence).toContain("the kubelet cannot create the pod's sandbox");
+});
+
 test("gets the kubelet's lost configuration back, instead of blaming the flag that names it", () => {
   const file = '/var/lib/kubelet/config.yaml';
   const own: Partial<InspectedNode> = {
