@@ -9,7 +9,8 @@ import {
 } from '../../command-line/flags.ts';
 
 export const installFlags = {
-  '--name <cluster>': 'Name of the cluster in file names and prompts; default: its name in the kubeconfig',
+  '--name <cluster>':
+    'Name of the cluster in file names and prompts; default: its name in the kubeconfig, with a suffix if that is "kubernetes"',
   '--image <ref>': 'Start the agents from this image instead of sending them to the nodes',
   ...sshFlag(
     'Install over SSH, on the machines of an external etcd or while the API server is down: root@cp1,root@cp2',
@@ -18,11 +19,11 @@ export const installFlags = {
     'Back up to this store: s3://BUCKET/PREFIX, azure://ACCOUNT/CONTAINER/PREFIX, gs://BUCKET/PREFIX, sftp://USER@HOST/DIR or node:///DIR',
   '--every <time>': 'How often to back up: 30m, 2h, 1d; default: 2h',
   '--credentials-file <file>':
-    "The store's credentials on this machine: an AWS credentials file, a private key or a password",
+    "The store's credentials on this machine: a private key, a password, an AWS credentials file, or NAME=VALUE lines for AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and, for another server than Amazon's, AWS_ENDPOINT_URL_S3",
   '--credentials-secret <secret>': "Secret with the store's credentials (NAMESPACE/NAME); read once",
   '--credentials-env': "Save this shell's AWS_ACCESS_KEY_ID, AZURE_STORAGE_KEY and so on as the store's credentials",
   ...encryptToFlag("Encrypt backups to this age recipient; default: the cluster's key, or at a terminal a new one"),
-  '--backup-key <file>': 'Encrypt backups to the key in this file, which is created if it does not exist',
+  '--backup-key <file>': 'With --backup-to: encrypt to the key in this file, which is created if it does not exist',
   ...noEncryptionFlag('Do not encrypt backups, although they contain every Secret'),
   '--port <number>': 'Port on which the agents listen for access files and each other; default: 2378',
   '--metrics <address>':

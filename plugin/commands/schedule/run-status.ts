@@ -123,13 +123,18 @@ export function formatScheduleStatus(
   const [scope, ...reasons] = assessment.scope === undefined ? [] : describeScope(assessment.scope);
   const scopeLines = scope === undefined ? [] : [`The backups are ${scope}`, ...reasons.map((why) => `  ${why}`)];
   const blocks = [
-    [headline],
+    [headline, ...firstBackupLines(assessment)],
     table,
     [...scopeLines, ...keyLines(assessment, formatAgeOf)],
     ...problemBlocks(assessment, nowMs),
     scheduleNotes(schedules),
   ];
   return inLines(blocks.filter((lines) => lines.length > 0).map(joinMessageLines));
+}
+
+function firstBackupLines({ verdict, schedules }: BackupVerdict): Message[] {
+  const schedule = verdict === 'pending' ? schedules.find(({ paused }) => !paused) : undefined;
+  return schedule === undefined ? [] : [advise`  to take it now: $ kubectl etcd schedule run ${schedule.name}`];
 }
 
 /** Says when a key last opened a backup, unless a problem already does. */

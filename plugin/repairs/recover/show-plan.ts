@@ -64,8 +64,10 @@ export function uncommittedEntryLines({
   raft: { entriesAboveCommit: entryCount = 0 },
 }: RecoveryInput['survivor']): string[] {
   if (entryCount === 0) return [];
+  const [entries, outcome] =
+    entryCount === 1 ? ['entry', 'it is kept, as its write'] : ['entries', 'they are kept, as their writes'];
   return [
-    `${name} holds ${entryCount} ${entryCount === 1 ? 'entry' : 'entries'} in its log that may not be committed: they are kept, as their writes may have been acknowledged.`,
+    `${name} holds ${entryCount} ${entries} in its log that may not be committed: ${outcome} may have been acknowledged.`,
   ];
 }
 

@@ -296,6 +296,12 @@ test.each<[string, Partial<BackupState>[], string]>([
   expect(String(formatScheduleStatus(assessment, nowMs, terminal))).toContain(text);
 });
 
+test('says how to take the first backup, if that is not due yet', () => {
+  const assessment = judgeBackups([state({ runs: [], schedules: [{ schedule: { ...schedule, at: ago(0) } }] })], nowMs);
+  const lines = formatScheduleStatus(assessment, nowMs, { widthColumns: undefined, paint: (_style, text) => text });
+  expect(String(lines)).toMatch(/not due yet.*\n.*kubectl etcd schedule run main$/m);
+});
+
 test('a skipped defragmentation is no longer reported once it is turned off', () => {
   expect(judgeBackups([state(skipped('defragmentation', 'main'))], nowMs).problems).toEqual([]);
 });
