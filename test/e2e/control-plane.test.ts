@@ -20,11 +20,6 @@ const hazards: readonly (readonly [create: string, refusal: RegExp, end: string]
     'mv /root/member /var/lib/etcd/; sed -i /sdz/d /etc/fstab',
   ],
   [
-    `${stopAll}; ${edit(etcdManifest, 's|^    - etcd$|&\\n    - --force-new-cluster|')}`,
-    /it has --force-new-cluster/,
-    edit(etcdManifest, '/force-new-cluster/d'),
-  ],
-  [
     `systemctl stop kubelet; ${edit(etcdManifest, 's|^    - etcd$|&\\n    - --log-level=warn|')}`,
     /the kubelet would restart or stop the running etcd/,
     `${edit(etcdManifest, '/log-level/d')}; ${kill('etcd kube-apiserver')}`,
@@ -152,6 +147,22 @@ story('doctor --fix leaves the kubelet stopped while starting it could harm etcd
     await expectKubectlWorks(user);
   }
 });
+
+story(
+  'doctor --fix writes the manifest anew if its --force-new-cluster could harm etcd',
+  'afterwards',
+  async (user) => {
+    await user.shell('cp1', `${stopAll}; ${edit(etcdManifest, 's|^    - etcd$|&\\n    - --force-new-cluster|')}`);
+    await untilNamed(user, /it has --force-new-cluster/);
+    expect(await type(user, 'config', 'repair', 'cp1', 'kubelet', ...confirmed)).toContain('exit code 5');
+    expect(await user.shell('cp1', 'systemctl is-active kubelet || true')).toContain('inactive');
+    expect(await fix(user)).toMatch(/Loses: +nothing[^]*Ran: kubectl etcd rebuild --in-place\nexit code 0/);
+    expect(await user.shell('cp1', `cat ${etcdManifest}`)).not.toContain('force-new-cluster');
+    await expectKubectlWorks(user);
+    // The other stories edit the manifests as kubeadm writes them.
+    await leaveLab();
+  },
+);
 
 story('doctor names an API server that serves an empty cluster under another prefix', 'afterwards', async (user) => {
   await user.shell('cp1', addFlag('kube-apiserver', '--etcd-prefix=/other'));
