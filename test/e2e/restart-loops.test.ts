@@ -45,8 +45,9 @@ testAll(
     );
     await user.lab.happens('power-cut', 'cp1');
     await user.lab.happens('boot', 'cp1');
-    const said = await untilNamed(user, /cgroupfs cgroup driver, but containerd uses systemd/);
-    await shell(`sed -i '/SystemdCgroup/s/true/false/' ${containerd}; systemctl restart containerd kubelet`);
+    const said = await untilNamed(user, /cgroupfs cgroup driver, but containerd uses systemd/).finally(() =>
+      shell(`sed -i '/SystemdCgroup/s/true/false/' ${containerd}; systemctl restart containerd kubelet`),
+    );
     expect(said).toMatch(/SystemdCgroup = false[^]*systemctl restart containerd kubelet/);
     expect(said).not.toMatch(useless);
     await expectStaysUp();

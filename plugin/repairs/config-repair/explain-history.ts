@@ -6,18 +6,13 @@ import { formatAge, formatTime } from '../../report/units.ts';
 
 /** Describes why a component doesn't stay up: first the cause, then how its last run ended. */
 export function describeHistory(component: Component): string[] {
-  const { restartLoop: loop, failingProbes = [], cgroupMismatch: drivers, isLoading } = component;
+  const { restartLoop: loop, failingProbes = [], cgroupMismatch, isLoading } = component;
   const probeLines = [...Map.groupBy(failingProbes, ({ target = '', why }) => `${target}: ${why}`)].map(
     ([failureText, group]) =>
       `its ${group.map(({ kind }) => kind).join(' and ')} ${group.length === 1 ? 'probe fails' : 'probes fail'}: ${failureText}`,
   );
   const { answersAt } = failingProbes.find((probe) => probe.answersAt !== undefined) ?? {};
   const causes = [
-    ...(drivers === undefined
-      ? []
-      : [
-          `the kubelet uses the ${drivers.kubelet} cgroup driver, but ${drivers.runtimeName} uses ${drivers.runtime}, so no pod on this node can rely on its sandbox`,
-        ]),
     ...probeLines,
     ...(answersAt === undefined ? [] : [`the probe is wrong, because the component answers at ${answersAt}`]),
     ...(rejectsAnonymousProbes(component)
@@ -30,7 +25,7 @@ export function describeHistory(component: Component): string[] {
   if (loop === undefined) {
     return [...causes, ...(isLoading === true ? ['it has not opened its ports yet'] : describeLastLines(component))];
   }
-  if (causes.length > 0) return [...causes, lastRunText(loop)];
+  if (causes.length > 0 || cgroupMismatch !== undefined) return [...causes, lastRunText(loop)];
   const isUnexplained = loop.error === undefined && ['itself', 'signal', 'unknown'].includes(loop.endedBy);
   return [describeExitCause(loop), lastRunText(loop), ...(isUnexplained ? describeLastLines(component) : [])];
 }

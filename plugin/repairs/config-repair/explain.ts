@@ -1,6 +1,7 @@
 /** Describes what is wrong with a component, and what has changed. Pure. */
 import type {
   RevertBlocker,
+  CgroupMismatch,
   Component,
   LastWorkingConfig,
   ComponentFault,
@@ -53,13 +54,21 @@ export function faultText(fault: ComponentFault): string {
 
 /** Describes why a component fails: first the faults that the agent found, then the component's own error. */
 export function describeFailureCauses(component: Component): string[] {
-  const { state, error, faults, restartLoop, outdatedKubeconfig } = component;
+  const { state, error, faults, restartLoop, outdatedKubeconfig, cgroupMismatch } = component;
   if (outdatedKubeconfig !== undefined) return [`it has not been restarted since ${outdatedKubeconfig} changed`];
   const errorLines =
     error === undefined || restartLoop !== undefined
       ? []
       : [state === 'exiting' ? `it exits with: ${error}` : `last error: ${error}`];
-  return [...faults.map(faultText), ...errorLines, ...describeHistory(component)];
+  const checkedLines = [
+    ...faults.map(faultText),
+    ...(cgroupMismatch === undefined ? [] : [mismatchText(cgroupMismatch)]),
+  ];
+  return [...checkedLines, ...errorLines, ...describeHistory(component)];
+}
+
+function mismatchText({ kubelet, runtime, runtimeName }: CgroupMismatch): string {
+  return `the kubelet uses the ${kubelet} cgroup driver, but ${runtimeName} uses ${runtime}, so no pod on this node can rely on its sandbox`;
 }
 
 /** Why a component doesn't work yet, if it has reported no error. */

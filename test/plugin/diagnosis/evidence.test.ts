@@ -195,10 +195,7 @@ test.each<[string, Troubles, DependencyTest[], RegExp]>([
 });
 
 test('names a proven cause before the sandbox error that follows from it', () => {
-  const cluster = clusterWith(
-    { etcd: { state: 'stopped', cgroupMismatch } },
-    { podError: { by: 'the kubelet', text: 'no sandbox' } },
-  );
+  const cluster = clusterWith({ etcd: { state: 'stopped', error: 'no sandbox', cgroupMismatch } }, {});
   const { evidence } = found(cluster, 'component-down');
   expect(evidence[0]).toContain('the kubelet uses the cgroupfs cgroup driver, but containerd uses systemd');
   expect(evidence).toContain("the kubelet cannot create the pod's sandbox");
