@@ -85,7 +85,7 @@ describe('without a kubeconfig or access file', () => {
       expectCode(status, 4);
       expect(status.stdout).toContain('QUORUM LOST');
       expectInTime(status.tookMs, 5_000);
-      expectCode(await plugin(['snapshot', 'save', 'survivor.db']), 0);
+      expectCode(await plugin(['snapshot', 'save', 'survivor.db']), 3);
       expect(JSON.parse(readFileSync(join(work, 'survivor.db.json'), 'utf8'))).toMatchObject({
         node: 'n2',
         sizeBytes: statSync(join(work, 'survivor.db')).size,

@@ -213,7 +213,7 @@ describe('a recovery bundle', () => {
     });
     expect(readFileSync(join(work, 'out', path), 'utf8')).toBe('a private key');
     expect(await plugin(...extract)).toMatchObject({ code: 5, stderr: expect.stringContaining('not an empty') });
-    const notOne = await plugin('bundle', 'show', `s/${name}`, '--identity', 'key.txt');
+    const notOne = await plugin('bundle', 'show', `s/${name}`, '--identity', 'key.txt', '--allow-unsigned');
     expectCode(notOne, 5);
     expect(notOne.stderr).toContain('this is not a kubectl-etcd recovery bundle');
   });

@@ -38,7 +38,7 @@ testEach(['3.5', '3.4'], ['3.5'])(
     enough.abort();
     await writing;
     const ran = expectCode(await scene.plugin('recover', '--method', 'restore', '--dead', 'n2,n3', ...consent), 0);
-    expect(ran.stderr).toMatch(/n1 holds \d+ entr\S+ in its log that may not be committed: they are kept/);
+    expect(ran.stderr).toMatch(/n1 holds \d+ entr\S+ in its log that may not be committed: (?:it is|they are) kept/);
     const keys = scene.keysOn('n1');
     expect(keys).toEqual(expect.arrayContaining(acknowledged));
     expect(keys.length).toBeGreaterThan(acknowledged.length);

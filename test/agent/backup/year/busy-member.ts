@@ -133,10 +133,18 @@ export function writersUntil(timeMs: number): Record<string, number> {
   return { [earlierWriter]: numberAt(timeMs) + 1 };
 }
 
+interface SkippedBackup {
+  readonly timeMs: number;
+  /** Set for an increment. */
+  readonly previousMs?: number;
+  /** The writers of the backups before it. Without them, the store would have two histories. */
+  readonly earlier?: Readonly<Record<string, number>> | undefined;
+}
+
 /** Stores the backup that schedule `main` would have taken at that time, without running an agent. */
 export function putBackup(
   bucket: CountingBucket,
-  { timeMs, previousMs }: { readonly timeMs: number; readonly previousMs?: number },
+  { timeMs, previousMs, earlier }: SkippedBackup,
   signer: Parameters<typeof signManifest>[1],
 ): void {
   const nameAt = (atMs: number, kind: 'db' | 'inc') =>
@@ -146,8 +154,9 @@ export function putBackup(
   const manifest = (): SnapshotManifest => {
     const [time, revision] = [modifiedAt.toISOString(), revisionAt(timeMs)];
     const number = numberAt(timeMs) + (previousMs === undefined ? 0 : 1);
+    const ancestors = { ...earlier, [earlierWriter]: number };
     return manifestOf(name, {
-      lineage: { timeline: 1, writer: earlierWriter, number, position: number, ancestors: { [earlierWriter]: number } },
+      lineage: { timeline: 1, writer: earlierWriter, number, position: number, ancestors },
       sha256,
       time,
       revision,

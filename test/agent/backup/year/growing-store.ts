@@ -112,7 +112,9 @@ export class GrowingStore implements AsyncDisposable {
    */
   async skip(forMs: number): Promise<void> {
     if (this.#starts === 0) await this.#cluster.install(this.#authority);
+    const [agent] = this.agents;
     await this.#halt();
+    const earlier = agent?.history.current.writers;
     const { settings } = this.#cluster;
     const { key, publicKey } = generatePemKeyPair();
     const signer = {
@@ -129,8 +131,8 @@ export class GrowingStore implements AsyncDisposable {
     this.#history = { ...emptyHistory, writers: writersUntil(nowMs) };
     for (let timeMs = fromMs + incrementMs; timeMs <= nowMs; timeMs += incrementMs) {
       const isRecent = nowMs - timeMs <= keptMs;
-      if (timeMs % (isRecent ? hourMs : dayMs) === 0) putBackup(this.bucket, { timeMs }, credentials);
-      if (isRecent) putBackup(this.bucket, { timeMs, previousMs: timeMs - incrementMs }, credentials);
+      if (timeMs % (isRecent ? hourMs : dayMs) === 0) putBackup(this.bucket, { timeMs, earlier }, credentials);
+      if (isRecent) putBackup(this.bucket, { timeMs, previousMs: timeMs - incrementMs, earlier }, credentials);
     }
   }
 
