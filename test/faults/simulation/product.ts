@@ -34,6 +34,7 @@ import type * as socket from '../../../agent/runtime/socket.ts';
 import type * as asSnapshot from '../../../core/data/database/as-snapshot.ts';
 import type * as hashSource from '../../../core/data/database/hash-source.ts';
 import type * as summary from '../../../core/data/database/summary.ts';
+import type * as clusterUid from '../../../core/data/keyspace/cluster-uid.ts';
 import type * as hostPath from '../../../core/base/files/host-path.ts';
 import type * as source from '../../../core/base/files/source.ts';
 import type * as blockBuffers from '../../../core/base/protocol/block-buffers.ts';
@@ -157,6 +158,10 @@ standIn<typeof source>('../../../core/base/files/source.ts', { openFile: tools.o
 standIn<typeof summary>('../../../core/data/database/summary.ts', {
   readSummary: tools.readSummary,
   readFileSummary: async (file: string) => tools.readSummary(await tools.openFile(file)),
+});
+// The simulated data has no Kubernetes objects.
+standIn<typeof clusterUid>('../../../core/data/keyspace/cluster-uid.ts', {
+  searchClusterOrigin: () => Promise.resolve(undefined),
 });
 standIn<typeof hashSource>('../../../core/data/database/hash-source.ts', { hashSource: tools.verifySnapshot });
 standIn<typeof asSnapshot>('../../../core/data/database/as-snapshot.ts', { readAsSnapshot: tools.readAsSnapshot });
