@@ -140,6 +140,8 @@ testAll(
       // The kubelet takes a moment to stop the pod with the wrong probe.
       await shell(`old=$(pidof -s etcd); mv /root/right ${etcd}; while kill -0 $old; do sleep 0.2; done`);
     }
+    // An API server that has crashed meanwhile would wait out the kubelet's back-off, which can take minutes.
+    expect(await fix(user)).not.toMatch(/etcd (?:rebuild|recover|restore)/);
     await expectStaysUp();
   },
   storyMs,
