@@ -1,7 +1,7 @@
 /** Describes what is wrong with a component, and what has changed. Pure. */
+import type { CgroupMismatch } from '../../../core/base/protocol/component-history.ts';
 import type {
   RevertBlocker,
-  CgroupMismatch,
   Component,
   LastWorkingConfig,
   ComponentFault,
