@@ -24,6 +24,12 @@ const constantGlobals = `Array, ArrayBuffer, BigInt, Boolean, Buffer, DataView, 
 const watchdog = new Worker(new URL('watchdog.ts', import.meta.url));
 watchdog.unref();
 
+/** If a test fails and so does its `using` clean-up, Jest would show neither error, but only the one that wraps them. */
+function unwrapped(failure: unknown): unknown[] {
+  const [error] = [failure].flat() as (Partial<SuppressedError> | undefined)[];
+  return error?.name === 'SuppressedError' ? [error.suppressed, error.error].flatMap(unwrapped) : [failure];
+}
+
 export default class WatchedEnvironment extends TestEnvironment {
   readonly #watch: Watch;
 
@@ -41,7 +47,8 @@ export default class WatchedEnvironment extends TestEnvironment {
     if (this.context !== null) runInContext(`const { ${constantGlobals} } = globalThis;`, this.context);
   }
 
-  handleTestEvent({ name }: TestEvent): void {
+  handleTestEvent({ name, test }: TestEvent): void {
+    if (name === 'test_fn_failure') test?.errors.push(...test.errors.splice(0).flatMap(unwrapped));
     if (name === 'hook_start' || name === 'test_fn_start' || name === 'test_done') watchdog.postMessage(this.#watch);
   }
 
