@@ -108,6 +108,10 @@ async function readInstallation() {
 /** Runs `upgradeAgents` once the released agents are taking backups, and checks that nothing stopped or was lost. */
 async function expectBackupsGoOn(upgradeAgents: () => Promise<void>): Promise<void> {
   const earlier = await untilBackup('increment', 0);
+  // The agent that creates the CA takes backups some seconds before the others have enrolled.
+  await eventually(async () => {
+    for (const { schedules } of (await readInstallation()).settings) expect(schedules).toHaveLength(1);
+  });
   const installation = await readInstallation();
   await expectAgents('older', 'older', 'older');
   const startMs = Date.now();
