@@ -94,7 +94,7 @@ story('names the missing permission, or the policy that forbids the pods', async
   const { stderr } = await user.plugin(['doctor', '--as', 'viewer']);
   const [, ...advice] = /aren't installed:\s+kubectl (.+) && kubectl (.+)/.exec(stderr) ?? [];
   for (const line of advice) await kubectl(line);
-  expect((await user.plugin(['member', 'list'])).stderr).toContain('it is unknown whether etcd has a quorum');
+  expect((await user.plugin(['member', 'list'])).stderr).toContain('there is no agent on any control-plane node');
   const viewer = await user.plugin(['doctor', flag, '--as', 'viewer']);
   await kubectl('create clusterrole starter --verb=create,patch,delete --resource=jobs,pods');
   await kubectl('create clusterrolebinding starter --clusterrole=starter --user=viewer');
