@@ -37,7 +37,10 @@ export interface Scene {
 }
 
 /** What differs between the routes. */
-export interface Route extends Pick<BackupSetup, 'setUp' | 'backUp' | 'files' | 'connections' | 'uninstall'> {
+export interface Route extends Pick<
+  BackupSetup,
+  'setUp' | 'laterChangeCount' | 'backUp' | 'files' | 'connections' | 'uninstall'
+> {
   /** The arguments of `restore` for the newest backup. */
   readonly newest: () => Promise<readonly string[]>;
   /** What the manual says to do after a restore. */
@@ -213,6 +216,7 @@ async function withSchedule(
       );
       await plugin('schedule', 'set', 'main', '--cron', distantCron(), '--keep-all', '--keep-last', String(keepLast));
     },
+    laterChangeCount: 1,
     newest: () => Promise.resolve(['latest']),
     uninstall: async () => {
       const { stderr } = await plugin('uninstall', ...uninstallFlags, ...consent);

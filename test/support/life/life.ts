@@ -10,6 +10,8 @@ import { eventually } from '../local/until.ts';
 export interface BackupSetup {
   /** Follows the manual, with a rule that keeps the last `keepLast` backups. It may take a first backup. */
   setUp(keepLast: number): Promise<void>;
+  /** How often `setUp` changes the settings after the first backup. The agents save each change in a backup. */
+  readonly laterChangeCount?: number;
   /** Takes one backup, and returns when retention has been applied. */
   backUp(): Promise<void>;
   /** Creates or replaces a value of at most 512 KiB in the cluster. `name` is a valid name for a ConfigMap. */
@@ -75,12 +77,13 @@ class Life {
   #beforeRestore: readonly string[] = [];
   /** All backups since then, oldest first. */
   #taken: readonly string[] = [];
-  /** How many of those we have asked for. */
-  #requestedCount = 0;
+  /** How many of those we have asked for, or caused by a change of settings. */
+  #requestedCount: number;
 
   constructor(setup: BackupSetup, dataBytes: number) {
     this.#setup = setup;
     this.#dataBytes = dataBytes;
+    this.#requestedCount = setup.laterChangeCount ?? 0;
   }
 
   async stage(title: string, act: () => Promise<void>): Promise<void> {
