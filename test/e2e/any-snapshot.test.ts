@@ -58,7 +58,10 @@ async function loseControlPlane(next: string, ...lost: string[]): Promise<void> 
 /** Starts a new cluster with the lab's images and kubelet settings. */
 async function loseAndInit(next: string): Promise<void> {
   const recorded = (name: string) => kubectl(`-n kube-system get cm ${name} -o jsonpath='{.data.*}'`);
-  const cluster = (await recorded('kubeadm-config')).replace(/(?<=controlPlaneEndpoint: ).*/, `${next}:6443`);
+  const cluster = (await recorded('kubeadm-config'))
+    .replace(/(?<=controlPlaneEndpoint: ).*/, `${next}:6443`)
+    // A repair adds this setting, which keeps etcd from starting a new cluster.
+    .replace(/^ *- name: initial-cluster-state\n *value: existing\n/m, '');
   const { address = '' } = user.machines.find(({ name }) => name === next) ?? {};
   const own = `kind: InitConfiguration\nlocalAPIEndpoint: {advertiseAddress: ${address}}\nnodeRegistration: {name: ${next}}`;
   const configuration = `${/^apiVersion: .*/m.exec(cluster)?.[0]}\n${own}\n---\n${cluster}---\n${await recorded('kubelet-config')}`;
