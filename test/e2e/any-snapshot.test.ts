@@ -128,7 +128,7 @@ testAll(
     const [flag] =
       /--different-cluster \S+/.exec(await run('restore nightly.db --ssh deploy@ssh-cp2', 5, ...confirmed)) ?? [];
     const advice = 'certs workers --ssh deploy@ssh-cp2,deploy@10.99.0.31';
-    expect(await run(`restore nightly.db --ssh deploy@ssh-cp2 ${flag}`, 0, ...confirmed)).toContain(advice);
+    expect(await run(`restore nightly.db --ssh deploy@ssh-cp2 ${flag}`, 3, ...confirmed)).toContain(advice);
     expect(await run('doctor --ssh deploy@ssh-cp2', 3)).toContain(advice);
     await run(advice, 0);
     await expectRebuilt();
