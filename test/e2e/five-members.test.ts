@@ -59,7 +59,8 @@ describe('on five nodes', () => {
       expect(refused).toMatchObject({ code: 5 });
       expect(refused.stderr).toContain('try again with --wiped cp4');
       await member('remove', 'cp5', '--wiped', 'cp4');
-      await member('rejoin', 'cp4');
+      // The API server on cp4 has written its defaults to the new cluster, and a rejoin gives them up.
+      await member('rejoin', 'cp4', '--allow-data-loss');
 
       await stage.shell(
         'cp5',
