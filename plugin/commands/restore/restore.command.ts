@@ -29,7 +29,7 @@ Works without an API server.`,
   },
   exits: {
     done: 'restored',
-    degraded: 'restored, but a peer URL is in doubt, or an object or a worker in --ssh could not be updated',
+    degraded: 'restored, but something is in doubt or left to do; the last lines say what',
     ...operationExitCodes,
   },
   run: async (input, { snapshot: snapshotRef }) =>
