@@ -150,14 +150,18 @@ function listLeftOut(plan: Plan | undefined): NodeAddresses[] {
   );
 }
 
-/** Whether the plan has removed the node's member, and given it no new one. */
+/**
+ * Whether the plan has removed the node's member, and given it no new one. A member that never started has no name, and
+ * was no node's member, although a failed join may have given it a node's address.
+ */
 function isRetiredBy(plan: Plan, { name }: ClusterNodeInfo, { connection: { nodes } }: Change): boolean {
   const steps = allSteps(plan);
   const nodeOf = (member: MemberIdentity) =>
     nodes.find((node) => node.name === member.name)?.name ?? nodeByAddress(member, nodes);
   return (
-    steps.some(({ does }) => does.kind === 'member-remove' && nodeOf(does.member) === name) &&
-    !steps.some(({ node, does }) => node === name && (does.kind === 'catch-up' || does.kind === 'kubeadm-join'))
+    steps.some(
+      ({ does }) => does.kind === 'member-remove' && does.member.name !== '' && nodeOf(does.member) === name,
+    ) && !steps.some(({ node, does }) => node === name && (does.kind === 'catch-up' || does.kind === 'kubeadm-join'))
   );
 }
 

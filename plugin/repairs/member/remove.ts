@@ -50,7 +50,7 @@ async function draftRemove(request: RemoveRequest, sources: RepairSources): Prom
 }
 
 function planLines(plan: Plan, { members, membership, warnings }: RemoveCheckResult): Message {
-  const leavingNames = members.map(({ name, id }) => `${name || 'never started'} (${id})`).join(', ');
+  const leavingNames = members.map(({ name, id }) => `${name || 'a member that never started'} (${id})`).join(', ');
   const remainingCount = membership.members.length - members.length;
   return inLines([
     `Remove ${leavingNames} from ${plan.cluster.name}: ${remainingCount} ${remainingCount === 1 ? 'member remains' : 'members remain'}`,

@@ -99,7 +99,7 @@ export function planInitialClusterUpdate({
               what:
                 `${wrongMembersText(skippedNodes.map(({ node }) => node))}. That configuration was not changed, because a change restarts etcd, and ` +
                 (areAllHealthy
-                  ? `with ${members.length} members each restart loses quorum`
+                  ? `with ${members.length === 1 ? 'one member' : `${members.length} members`} each restart loses quorum`
                   : 'not all members are healthy'),
               next: 'once there are three or more members, all healthy, the next membership change updates that configuration',
             },

@@ -123,3 +123,9 @@ test("doesn't miss a node whose member the plan has removed", async () => {
   const removal: Step = { kind: 'member-remove', member: { id: 'a002', name: 'cp2', peerUrls: [] } };
   expect((await end([removal], {}, ['cp1', 'cp2'])).wholeness.gaps).toEqual([]);
 });
+
+test('still looks at a node whose address a removed member had, if that member never started', async () => {
+  looks = [{}];
+  const leftOver = { id: 'a002', name: '', peerUrls: ['https://10.0.0.11:2381'] };
+  expect((await end([{ kind: 'member-remove', member: leftOver }])).wholeness.gaps).toEqual([]);
+});
