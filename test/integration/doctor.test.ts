@@ -127,7 +127,10 @@ testAll(
       for (const pid of paused) process.kill(pid, 'SIGCONT');
     };
     const [{ said, stdout }] = await Promise.all([doctor(), resumeHalfway()]);
-    expect([before.said.quorum.state, said.quorum.state]).toEqual(['lost', 'kept']);
+    expect(before.said.quorum.state).toBe('lost');
+    // The members need an election, which may outlast doctor. It then has to say so, and advise waiting.
+    expect(said.quorum.state).toMatch(/^(?:kept|leaderless)$/);
+    expect(stdout.includes('a leader election may be in progress')).toBe(said.quorum.state === 'leaderless');
     expect(stdout).not.toMatch(/quorum is (?:not )?lost/);
   },
   60_000,
