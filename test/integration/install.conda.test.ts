@@ -132,7 +132,7 @@ testAll('--dry-run creates nothing, and prints objects that the API server accep
 testAll('automatic enrollment is on until --no-auto-enroll, and its flags are refused with --ssh', async () => {
   await withOnlyNode({ labels: controlPlane });
   const objectsWith = async (...flags: string[]) =>
-    (await kubernetes.plugin('install', '--name', 'prod', '--dry-run', '-o', 'yaml', ...flags)).stdout;
+    expectCode(await kubernetes.plugin('install', '--name', 'prod', '--dry-run', '-o', 'yaml', ...flags), 0).stdout;
   const settingIn = (yaml: string) => /name: KUBECTL_ETCD_AUTO_ENROLL\s+value: "(\w+)"/.exec(yaml)?.[1];
   expect(settingIn(await objectsWith())).toBe('true');
   writeFileSync(join(kubernetes.directory, 'objects.yaml'), await objectsWith('--no-auto-enroll'));

@@ -72,7 +72,10 @@ testAll(
   'serves a stored backup that the node has fetched',
   async () => {
     const store = `node://${file('store')}`;
-    const { stdout } = expectCode(await plugin(['snapshot', 'import', 'before.db', store, '-o', 'name']), 0);
+    const { stdout } = expectCode(
+      await plugin(['snapshot', 'import', 'before.db', store, '--no-encryption', '-o', 'name']),
+      0,
+    );
     const name = stdout.trim().replace('snapshot/', '');
     await using opened = await openSnapshot(plugin, [name, '--store', store, '--allow-unsigned']);
     expect(await kubernetes.kubectl(`--kubeconfig=${opened.kubeconfig}`, 'get', 'widgets', '-o=name')).toContain(
