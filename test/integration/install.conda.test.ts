@@ -133,7 +133,7 @@ testAll('automatic enrollment is on until --no-auto-enroll, and its flags are re
   await withOnlyNode({ labels: controlPlane });
   const objectsWith = async (...flags: string[]) =>
     expectCode(await kubernetes.plugin('install', '--name', 'prod', '--dry-run', '-o', 'yaml', ...flags), 0).stdout;
-  const settingIn = (yaml: string) => /name: KUBECTL_ETCD_AUTO_ENROLL\s+value: "(\w+)"/.exec(yaml)?.[1];
+  const settingIn = (yaml: string) => /name: KUBECTL_ETCD_AUTO_ENROLL\s+value: "?(\w+)/.exec(yaml)?.[1];
   expect(settingIn(await objectsWith())).toBe('true');
   writeFileSync(join(kubernetes.directory, 'objects.yaml'), await objectsWith('--no-auto-enroll'));
   await kubernetes.kubectl('apply', '-f', 'objects.yaml');
