@@ -1,7 +1,7 @@
 import * as v from 'valibot';
 import type { ValueToDecode } from '../../core/backups/open-messages.ts';
 import { scratchClusterApi } from '../../core/api/routes/scratch-cluster.ts';
-import { Failure, messageOf } from '../../core/base/errors/failure.ts';
+import { catchFailure, Failure, messageOf } from '../../core/base/errors/failure.ts';
 import { groupResourceOf } from '../../core/data/kubernetes/api-group.ts';
 import { ignoreNotFound } from '../../core/data/kubernetes/api-status.ts';
 import { stringifyLosslessJson } from '../../core/data/kubernetes/exact-json.ts';
@@ -51,9 +51,8 @@ export async function convertValuesToServedVersion<Key extends StoredValue>(
     const list = await ignoreNotFound(api.get('list its resources', `${root}/${apiVersion}`, resourceListSchema));
     return (list?.resources ?? []).map(({ kind }) => kind);
   });
-  const findStoredDefinition = memoize((resource) =>
-    options.find([`${flags.etcdPrefix}/apiextensions.k8s.io/customresourcedefinitions/${resource}`]),
-  );
+  const definitionKey = (name: string) => `${flags.etcdPrefix}/apiextensions.k8s.io/customresourcedefinitions/${name}`;
+  const findStoredDefinition = memoize((resource) => options.find([definitionKey(resource)]));
   const findCrd = memoize(async (name) => {
     const liveDefinition = await api.read({ ...crdKind, metadata: { name } });
     const storedDefinition = liveDefinition === undefined ? await findStoredDefinition(name) : undefined;
@@ -75,7 +74,8 @@ export async function convertValuesToServedVersion<Key extends StoredValue>(
 
   const definitions: StoredValue[] = [];
   for (const resource of new Set([...undecodedKeys.values()].flatMap((key) => customResourceOf(key) ?? []))) {
-    definitions.push(...[(await findStoredDefinition(resource)) ?? []].flat());
+    const definition = (await findStoredDefinition(resource)) ?? (await findLiveDefinition(resource));
+    if (definition !== undefined) definitions.push(definition);
   }
   const decodedValues = await decodeValuesOnNode([...undecodedKeys.values()], { ...options, definitions });
   for (const [position, [index, key]] of [...undecodedKeys].entries()) {
@@ -90,6 +90,13 @@ export async function convertValuesToServedVersion<Key extends StoredValue>(
       ('object' in storedObject ? await toServedVersion(decodedKey, storedObject) : undefined) ?? decodedKey;
   }
   return results;
+
+  /** A search of the history reads only some keys, so it may lack a definition that the cluster still has. */
+  async function findLiveDefinition(resource: string): Promise<StoredValue | undefined> {
+    const definition = await catchFailure(findCrd(resource));
+    if (definition === undefined || definition instanceof Failure) return undefined;
+    return { key: definitionKey(resource), value: Buffer.from(stringifyLosslessJson(definition)) };
+  }
 
   /** Converts the value to an API version that the cluster serves; undefined if only an API server can convert it. */
   async function toServedVersion(key: Key, { apiVersion, kind, object }: DecodedObject) {

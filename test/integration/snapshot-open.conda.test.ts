@@ -138,6 +138,16 @@ testAll(
 );
 
 testAll(
+  'undeletes an encrypted custom resource',
+  async () => {
+    await kubernetes.kubectl('delete', 'widget/blue');
+    expectCode(await plugin(['undelete', 'widgets.example.com/blue']), 0);
+    expect(await kubernetes.kubectl('get', 'widget/blue', '-o=jsonpath={.size}')).toBe('3');
+  },
+  timeoutMs,
+);
+
+testAll(
   'reads a value with an unknown field through the scratch API server',
   async () => {
     const type: Content = (writer) => writer.text(1, 'v1').text(2, 'ConfigMap');
