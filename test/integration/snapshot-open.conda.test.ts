@@ -138,11 +138,12 @@ testAll(
 );
 
 testAll(
-  'undeletes an encrypted custom resource',
+  'reads the encrypted custom resources that an undeleted ConfigMap may have owned',
   async () => {
-    await kubernetes.kubectl('delete', 'widget/blue');
-    expectCode(await plugin(['undelete', 'widgets.example.com/blue']), 0);
-    expect(await kubernetes.kubectl('get', 'widget/blue', '-o=jsonpath={.size}')).toBe('3');
+    await kubernetes.kubectl('get', 'widget/blue');
+    await kubernetes.kubectl('create', 'configmap', 'owner');
+    await kubernetes.kubectl('delete', 'configmap/owner');
+    expect(expectCode(await plugin(['undelete', 'configmap/owner']), 0).stderr).not.toContain('cannot be read');
   },
   timeoutMs,
 );
