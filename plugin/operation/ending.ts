@@ -8,7 +8,7 @@ import { scaledDelayMs } from '../../core/base/time/time-scale.ts';
 import type { MemberIdentity } from '../../core/cluster/operation/identity.ts';
 import { isApiServer, isEtcd, type Workload } from '../../core/cluster/operation/workload.ts';
 import { type NodeAddresses, nodeByAddress } from '../../core/cluster/view/node-of-member.ts';
-import { allSteps, type Plan } from '../../core/cluster/operation/plan.ts';
+import { allSteps, type Plan, type StepKind } from '../../core/cluster/operation/plan.ts';
 import { type Cluster, emptyClusterOf, withAnswers } from '../cluster/cluster.ts';
 import { busyAgentTimeoutMs, inspect } from '../cluster/inspect.ts';
 import { assessWholeness, findGaps, type Gap, type Wholeness } from '../cluster/whole.ts';
@@ -150,18 +150,19 @@ function listLeftOut(plan: Plan | undefined): NodeAddresses[] {
   );
 }
 
-/**
- * Whether the plan has removed the node's member, and given it no new one. A member that never started has no name, and
- * was no node's member, although a failed join may have given it a node's address.
- */
-function isRetiredBy(plan: Plan, { name }: ClusterNodeInfo, { connection: { nodes } }: Change): boolean {
+/** Whether the plan has removed the node's member, and given it no new one. */
+function isRetiredBy(plan: Plan, { name }: ClusterNodeInfo, change: Change): boolean {
+  const { nodes } = change.connection;
   const steps = allSteps(plan);
-  const nodeOf = (member: MemberIdentity) =>
-    nodes.find((node) => node.name === member.name)?.name ?? nodeByAddress(member, nodes);
+  const runsHere = (...kinds: StepKind[]) => steps.some(({ node, does }) => node === name && kinds.includes(does.kind));
+  // A member that never started has no name, and a failed join may have given it the address of a working node.
+  const mayStillServe = change.unreachableNodes?.has(name) !== true && !runsHere('set-aside');
+  const isOwn = (member: MemberIdentity) =>
+    !(member.name === '' && mayStillServe) &&
+    (nodes.find((node) => node.name === member.name)?.name ?? nodeByAddress(member, nodes)) === name;
   return (
-    steps.some(
-      ({ does }) => does.kind === 'member-remove' && does.member.name !== '' && nodeOf(does.member) === name,
-    ) && !steps.some(({ node, does }) => node === name && (does.kind === 'catch-up' || does.kind === 'kubeadm-join'))
+    steps.some(({ does }) => does.kind === 'member-remove' && isOwn(does.member)) &&
+    !runsHere('catch-up', 'kubeadm-join')
   );
 }
 

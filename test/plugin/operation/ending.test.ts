@@ -49,7 +49,7 @@ type Options = Pick<Plan, 'leftOut' | 'servedBefore' | 'beganWithoutQuorum'> & {
 
 async function end(steps: readonly Step[], { isUndone = false, ...fields }: Options = {}, nodes = ['cp1']) {
   lookCount = 0;
-  const plan = { nodes: ['cp1'], ...fields, phases: [{ steps: steps.map((does) => ({ node: 'cp1', does })) }] };
+  const plan = { nodes: ['cp1'], phases: [{ steps: steps.map((does) => ({ node: 'cp1', does })) }], ...fields };
   const connection = {
     route: 'access-file',
     cluster: { name: 'prod' },
@@ -128,4 +128,15 @@ test('still looks at a node whose address a removed member had, if that member n
   looks = [{}];
   const leftOver = { id: 'a002', name: '', peerUrls: ['https://10.0.0.11:2381'] };
   expect((await end([{ kind: 'member-remove', member: leftOver }])).wholeness.gaps).toEqual([]);
+});
+
+test("doesn't miss a node that the plan has retired, although its member never started", async () => {
+  looks = [{}];
+  const leftOver = { id: 'a002', name: '', peerUrls: ['https://10.0.0.12:2380'] };
+  const steps = [
+    { node: 'cp1', does: { kind: 'member-remove', member: leftOver } },
+    { node: 'cp2', does: { kind: 'set-aside' } },
+  ];
+  const { wholeness } = await end([], { phases: [{ steps }] } as Options, ['cp1', 'cp2']);
+  expect(wholeness.gaps).toEqual([]);
 });
