@@ -124,13 +124,13 @@ test("doesn't miss a node whose member the plan has removed", async () => {
   expect((await end([removal], {}, ['cp1', 'cp2'])).wholeness.gaps).toEqual([]);
 });
 
-test('still looks at a node whose address a removed member had, if that member never started', async () => {
+test('still checks a node after an unstarted member at its address is removed', async () => {
   looks = [{}];
   const leftOver = { id: 'a002', name: '', peerUrls: ['https://10.0.0.11:2381'] };
   expect((await end([{ kind: 'member-remove', member: leftOver }])).wholeness.gaps).toEqual([]);
 });
 
-test("doesn't miss a node that the plan has retired, although its member never started", async () => {
+test("doesn't report a retired node as missing, even if its member never started", async () => {
   looks = [{}];
   const leftOver = { id: 'a002', name: '', peerUrls: ['https://10.0.0.12:2380'] };
   const steps = [
