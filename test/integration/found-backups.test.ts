@@ -192,7 +192,8 @@ testAll(
   async () => {
     const etcdDirectory = await directoryOfEtcd();
     await cluster.stop();
-    cluster = await startLocalCluster({ directory: join(work, 'three'), etcdDirectory, members: 3, tls: true });
+    await using three = await startLocalCluster({ directory: join(work, 'three'), etcdDirectory, tls: true });
+    cluster = three;
     scene = new Scene(cluster, etcdDirectory);
     const namespace = { apiVersion: 'v1', kind: 'Namespace', metadata: { name: 'kube-system', uid } };
     await scene.etcdctl('n1', ['put', '/registry/namespaces/kube-system'], JSON.stringify(namespace));
