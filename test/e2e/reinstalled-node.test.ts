@@ -21,11 +21,14 @@ const storyTimeoutMs = 3 * caseTimeoutMs;
 const kubeletFlag = '--eviction-hard=nodefs.available<1%';
 let stage: Stage;
 let ssh: SshToNodes;
+/** The bootstrap tokens that `kubeadm init` has left. They may expire during a case. */
+let tokensOfLab: string[];
 
 useStageToSpoil({ count: 3, withoutAgents: true }, async (ready, cleanup) => {
   stage = ready;
   ssh = cleanup.use(await sshToNodes(stage));
   await editByHand();
+  tokensOfLab = await listTokens();
   await kubectlOn('cp2', 'create secret generic kept --from-literal=a=b');
   await kubectlOn('cp2', 'label nodes --all site=a');
   await kubectlOn('cp2', `patch node cp1 cp2 cp3 -p '{"spec":{"taints":[]}}'`);
@@ -100,11 +103,13 @@ async function expectJoined(node: string): Promise<void> {
   await expectNoToken(node);
 }
 
+async function listTokens(): Promise<string[]> {
+  const secrets = await kubectlOn('cp2', '-n kube-system get secrets -o name');
+  return secrets.match(/bootstrap-token-\w+/g) ?? [];
+}
+
 async function expectNoToken(node: string): Promise<void> {
-  // The lab's own token lasts a day, and ours two hours.
-  const expirations = await kubectlOn('cp2', "-n kube-system get secrets -o 'jsonpath={..data.expiration}'");
-  const hoursLeft = expirations.split(' ').map((text) => (Date.parse(atob(text)) - Date.now()) / 3_600_000);
-  expect(hoursLeft.filter((hours) => hours > 1.8 && hours <= 2)).toEqual([]);
+  expect((await listTokens()).filter((token) => !tokensOfLab.includes(token))).toEqual([]);
   await stage.shell(node, 'test ! -e /run/kubectl-etcd-join');
 }
 
