@@ -44,7 +44,7 @@ export interface Ending {
 
 /** How long a gap that may close by itself gets for that. A controller needs 15 s to take over a lease. */
 const patienceMs: Readonly<Record<Gap['kind'], number>> = {
-  silent: scaledDelayMs(5_000),
+  silent: scaledDelayMs(10_000),
   quorum: scaledDelayMs(10_000),
   member: scaledDelayMs(10_000),
   operation: 0,
@@ -65,16 +65,18 @@ export async function awaitWholeCluster(
   const { done, connection, plan } = change;
   using progress = new Progress(terminal, 'checking the cluster');
   const startMs = performance.now();
-  // A connection through the API server may fail for a moment after that server's restart.
-  const mayAnswerSoon = (node: string) => connection.route === 'api-server' && plan?.nodes.includes(node) === true;
-  const isAwaited = ({ kind, mayClose, nodes }: Gap) =>
-    (kind === 'silent' ? nodes.some(mayAnswerSoon) : mayClose === true) &&
-    performance.now() - startMs < patienceMs[kind];
+  // A node of the plan has just answered. Its pod may now update its agent, or our API server may have restarted.
+  const mayAnswerSoon = ({ kind, nodes }: Gap) => kind === 'silent' && nodes.some((node) => plan?.nodes.includes(node));
+  let silentSinceMs: number | undefined;
+  const isAwaited = (gap: Gap) =>
+    mayAnswerSoon(gap)
+      ? performance.now() - (silentSinceMs ??= performance.now()) < patienceMs.silent
+      : gap.mayClose === true && performance.now() - startMs < patienceMs[gap.kind];
   return await pollUntil({ timeoutMs: patienceMs.component, intervalMs: scaledDelayMs(1_000), signal }, async () => {
     const { cluster, leaders } = await look(change, signal);
     const gaps = findGaps(cluster, leaders);
-    // Without that connection, we can't see etcd either.
-    const isCutOff = gaps.some(({ kind, nodes }) => kind === 'silent' && nodes.some(mayAnswerSoon));
+    // Without the connection through the API server, we can't see etcd either.
+    const isCutOff = connection.route === 'api-server' && gaps.some(mayAnswerSoon);
     const owedGaps = isCutOff ? [] : gaps.filter((gap) => isOwed(gap, change, cluster));
     const awaitedGap = gaps.find(isAwaited) ?? (performance.now() - startMs < owedPatienceMs ? owedGaps[0] : undefined);
     if (awaitedGap !== undefined) {

@@ -38,9 +38,13 @@ const settleTimeoutMs = 12_000;
  */
 const minInspections = 3;
 
-/** Waits for members that are starting, so that a slow start isn't taken for a failure. */
-export async function diagnoseWhenSettled(inspector: Inspector, isAfterRemedy: boolean): Promise<DiagnosisResult> {
+/**
+ * Waits for members and agents that are starting, so that a slow start isn't taken for a failure.
+ * @param beforeRemedy the cluster as it was before the last remedy, if one has run.
+ */
+export async function diagnoseWhenSettled(inspector: Inspector, beforeRemedy?: Cluster): Promise<DiagnosisResult> {
   const { signal } = inspector.context;
+  const isAfterRemedy = beforeRemedy !== undefined;
   const deadlineMs = performance.now() + settleTimeoutMs;
   for (let inspectionCount = 1; ; inspectionCount += 1) {
     const diagnosis = await (isAfterRemedy ? diagnoseWhenPermitted(inspector) : inspector.inspectAndDiagnose());
@@ -51,6 +55,7 @@ export async function diagnoseWhenSettled(inspector: Inspector, isAfterRemedy: b
     const isQuorumLost = diagnosis.findings.some(({ rule }) => rule === 'quorum-lost');
     const isChanging =
       (isStarting && !isQuorumLost) ||
+      (isAfterRemedy && hasAgentGoneSilent(beforeRemedy, diagnosis.inspection)) ||
       diagnosis.findings.some(
         ({ rule }) => transientRules.has(rule) || (isAfterRemedy && interruptedCheckRules.has(rule)),
       );
@@ -64,6 +69,11 @@ export async function diagnoseWhenSettled(inspector: Inspector, isAfterRemedy: b
     } else if (!isChanging || (performance.now() > deadlineMs && inspectionCount >= minInspections)) return diagnosis;
     await sleep(500, undefined, { signal });
   }
+}
+
+/** Such an agent may only be restarting: its pod holds back an update until the operation has ended. */
+function hasAgentGoneSilent(earlierCluster: Cluster, { nodes }: Cluster): boolean {
+  return nodes.some(({ name, details }) => details === undefined && reachableNode(earlierCluster, name) !== undefined);
 }
 
 /** doctor doesn't report a controller that is restarting, but the cluster isn't whole until it is back. */

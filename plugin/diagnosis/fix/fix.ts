@@ -103,7 +103,7 @@ export async function applyRemedies(fixContext: FixContext): Promise<FixResult> 
  */
 async function prepareStep(history: readonly Round[], fixContext: FixContext, mayUpgrade: boolean) {
   const { flags, repairer } = fixContext;
-  const { inspection, findings } = await diagnoseWhenSettled(fixContext, attemptsIn(history).length > 0);
+  const { inspection, findings } = await diagnoseWhenSettled(fixContext, attemptsIn(history).at(-1)?.inspection);
   // Without --yes, the user agrees to a loss by confirming the plan.
   const mayLoseData = flags.yes !== true || flags.allowDataLoss === true;
   for (let answers: Look['answers'] = []; ;) {

@@ -19,6 +19,7 @@ let looks: {
   readonly scheduler?: Partial<Component>;
   readonly apiServer?: Partial<Component>;
   readonly isEtcdDown?: boolean;
+  readonly isAgentDown?: boolean;
   readonly status?: Parameters<typeof member>[2];
   readonly silentSeconds?: number;
 }[] = [];
@@ -28,7 +29,8 @@ const currentLook = () => looks[Math.min(lookCount, looks.length) - 1] ?? {};
 const inspect: typeof inspection.inspect = (_, factsOf, { baseCluster }) => {
   if (baseCluster === undefined || typeof factsOf !== 'function') throw new Error('unexpected inspection');
   lookCount += 1;
-  const { apiServer, scheduler, status, isEtcdDown = false } = currentLook();
+  const { apiServer, scheduler, status, isEtcdDown = false, isAgentDown = false } = currentLook();
+  if (isAgentDown) return Promise.resolve(baseCluster);
   const components = [componentOf('kube-apiserver', apiServer), componentOf('kube-scheduler', scheduler)];
   const nodeDetails = details(0, { member: isEtcdDown ? undefined : member(0, ['cp1'], status) });
   const facts = { details: nodeDetails, controlPlane: { components, fullDisks: [] } };
@@ -105,6 +107,16 @@ test.each<[string, Step, Options, typeof looks, boolean]>([
   looks = allLooks;
   const ending = await end([step], options);
   expect([ending.isIncomplete, ending.text.includes('not whole')]).toEqual([isIncomplete, allLooks.length === 1]);
+});
+
+test('waits for an agent that restarts just after the last step', async () => {
+  looks = [{ isAgentDown: true }, {}];
+  expect((await end([])).wholeness.gaps).toEqual([]);
+});
+
+test('reports an agent that stays silent after the last step', async () => {
+  looks = [{ isAgentDown: true }];
+  expect((await end([])).wholeness.gaps).toContain('cp1 does not answer');
 });
 
 test('names a machine that was left out, even if it never had an agent', async () => {
