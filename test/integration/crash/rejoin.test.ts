@@ -94,6 +94,27 @@ describeEach(['3.5', '3.4'], ['3.5'])('member rejoin, etcd %s', (version) => {
     60_000,
   );
 
+  testAll(
+    'says that the cluster is whole although an agent restarts just after the last step',
+    async () => {
+      await scene.cluster.loseData('n3');
+      const ended = Promise.withResolvers<undefined>();
+      const restartAgent = async () => {
+        await ended.promise;
+        await scene.cluster.killAgent('n3');
+        await scene.cluster.restartAgent('n3');
+      };
+      const rejoined = scene.during(rejoining, (child, output) => {
+        child.stdout?.on('data', () => output.stdout.includes(' Operation ') && ended.resolve(undefined));
+        child.once('close', () => ended.resolve(undefined));
+      });
+      const [ran] = await Promise.all([rejoined, restartAgent()]);
+      expect(ran.stderr).toContain('the cluster is whole');
+      await expectBack(ran);
+    },
+    60_000,
+  );
+
   test('rejoins a healthy leader', async () => {
     await makeN3Leader();
     await expectBack(await rejoin());
