@@ -60,7 +60,7 @@ const maxRetries = 3;
 
 /**
  * Following the steps always ends: a successful remedy is never repeated, a failed one only after another has
- * succeeded, and only a few looks may end without a remedy.
+ * succeeded or once for a missing answer, and only a few looks may end without a remedy.
  */
 export function nextStep(
   look: Look,
@@ -165,13 +165,25 @@ function sinceLastSuccess(attempts: Attempts): Attempts {
   );
 }
 
-/** A remedy that has failed gets another chance once another has changed the cluster. */
+/**
+ * A remedy that has failed gets another chance once another has changed the cluster. The first remedy after such a
+ * change also gets one if it has missed an agent, which that change may have restarted.
+ */
 function wasTried(remedy: Remedy, attempts: Attempts, cluster: Cluster): boolean {
   const finalAttempts = attempts.filter(({ failure, hasTimedOut }) => failure === undefined || hasTimedOut);
-  return [...finalAttempts, ...sinceLastSuccess(attempts)].some(
+  const recentAttempts = sinceLastSuccess(attempts);
+  const isExcused = recentAttempts.length < attempts.length && hasMissedAgent(recentAttempts[0]);
+  return [...finalAttempts, ...recentAttempts.slice(isExcused ? 1 : 0)].some(
     (attempt) =>
       isSameRepair(attempt.remedy, remedy) &&
       filesPutBack(remedy, attempt.inspection) === filesPutBack(remedy, cluster),
+  );
+}
+
+function hasMissedAgent(attempt: Attempts[number] | undefined): boolean {
+  return (
+    attempt?.failure?.reason === 'ssh-command-failed' ||
+    (attempt !== undefined && isUnanswered(attempt.failure, attempt.inspection))
   );
 }
 

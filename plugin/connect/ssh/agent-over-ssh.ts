@@ -83,17 +83,14 @@ export async function identifyAgent(
 }
 
 /**
- * Like `identifyAgent`, for an agent that has answered before, and so may only be restarting. That happens soon after a
- * join, when the agent's pod starts on the new Node.
+ * Repeats a read-only request to an agent that has answered before, and so may only be restarting. That happens soon
+ * after a join, when the agent's pod starts on the new Node.
  */
-export async function identifyAgentAgain(
-  route: Parameters<typeof identifyAgent>[0],
-  signal: AbortSignal,
-): Promise<AgentConnectionOverSsh> {
+export async function despiteRestart<Reply>(ask: () => Promise<Reply>, signal: AbortSignal): Promise<Reply> {
   return await pollUntil({ timeoutMs: restartTimeoutMs, intervalMs: 500, signal }, async (hasTimedOut) => {
-    const agent = await catchFailure(identifyAgent(route, signal));
-    if (!(agent instanceof Failure)) return agent;
-    if (hasTimedOut() || !(agent.reason === 'ssh-command-failed' || isUnreachable(agent))) throw agent;
+    const reply = await catchFailure(ask());
+    if (!(reply instanceof Failure)) return reply;
+    if (hasTimedOut() || !(reply.reason === 'ssh-command-failed' || isUnreachable(reply))) throw reply;
     return keepPolling;
   });
 }

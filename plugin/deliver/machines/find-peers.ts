@@ -6,7 +6,7 @@ import type { Peer, PeersReply } from '../../../core/base/protocol/messages.ts';
 import type { Reason } from '../../../core/base/errors/reasons.ts';
 import { hostOf, isLoopback } from '../../../core/base/network/url.ts';
 import type { ClusterNodeInfo } from '../../connect/agent/connection.ts';
-import type { SshLogin } from '../../connect/ssh/agent-over-ssh.ts';
+import { despiteRestart, type SshLogin } from '../../connect/ssh/agent-over-ssh.ts';
 import { loginOf, loginsFromThisMachine } from '../../connect/ssh/guess-destinations.ts';
 import { readKubeletApiServer, haveDifferentCaCertificates } from '../node-api-server.ts';
 import type { Machine } from './machine.ts';
@@ -189,7 +189,8 @@ function isMachineOf(peer: Peer, { machine, peers: { own: localMember } }: Found
 }
 
 export async function fetchPeers({ agent }: Machine, { signal }: Pick<PeerSearch, 'signal'>): Promise<PeersReply> {
-  return await (await agent.shared()).ask(agentApi.peers.request(), { timeoutMs: requestTimeoutMs, signal });
+  const ask = async () => (await agent.shared()).ask(agentApi.peers.request(), { timeoutMs: requestTimeoutMs, signal });
+  return await despiteRestart(ask, signal);
 }
 
 function isSamePeer(first: Peer, second: Peer): boolean {

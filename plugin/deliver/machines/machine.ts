@@ -5,7 +5,7 @@ import { openSocketStream } from '../../connect/agent/socket-stream.ts';
 import {
   agentBinaryPath,
   identifyAgent,
-  identifyAgentAgain,
+  despiteRestart,
   type AgentConnectionOverSsh,
   type SshLogin,
 } from '../../connect/ssh/agent-over-ssh.ts';
@@ -82,7 +82,7 @@ export class Machine implements AsyncDisposable {
 
   /** Reads the agent's state again. An operation may have changed the list of nodes. */
   async refresh(signal: AbortSignal): Promise<void> {
-    this.#agent = await identifyAgentAgain({ ...this.#agent, host: this.login.host }, signal);
+    this.#agent = await despiteRestart(() => identifyAgent({ ...this.#agent, host: this.login.host }, signal), signal);
   }
 
   /** Restarts the temporary agent under another name. */

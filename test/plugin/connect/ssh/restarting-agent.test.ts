@@ -4,7 +4,7 @@ import { duplexPair } from 'node:stream';
 import { createAgentServer } from '../../../../agent/http/server.ts';
 import { accessApi } from '../../../../core/api/routes/access.ts';
 import { emptyRegistry } from '../../../../core/cluster/access/register.ts';
-import { identifyAgent, identifyAgentAgain } from '../../../../plugin/connect/ssh/agent-over-ssh.ts';
+import { despiteRestart, identifyAgent } from '../../../../plugin/connect/ssh/agent-over-ssh.ts';
 import { commandFailure } from '../../../../plugin/connect/ssh/failures.ts';
 import { stubRoute } from '../../../support/local/raw-endpoints.ts';
 
@@ -26,7 +26,8 @@ async function reconnectAfter(missedCount: number) {
   const agent = await identifyAgent({ host: 'cp3', open }, signal);
   streams[0]?.destroy();
   await new Promise(setImmediate);
-  return await identifyAgentAgain({ ...agent, host: 'cp3' }, signal).finally(() => streams.at(-1)?.destroy());
+  const askAgain = () => identifyAgent({ ...agent, host: 'cp3' }, signal);
+  return await despiteRestart(askAgain, signal).finally(() => streams.at(-1)?.destroy());
 }
 
 test('waits for an agent that is restarting', async () => {

@@ -86,6 +86,30 @@ describe('a salvage and a restore that loses more', () => {
   });
 });
 
+describe('the second of two repairs', () => {
+  const inspection = inspectionOf([0, 1, 2].map((at) => node(at, 'serves', copy(at, { 2: 50 }))));
+  const findings = ['cp2', 'cp3'].map((name) => findingWith({ kind: 'start', node: name }));
+  const failureFor = (reason: Reason) => new Failure({ reason, node: 'cp2', what: 'it has failed' });
+
+  test.each<[string, Reason, number, boolean[]]>([
+    ['runs again if an agent was restarting', 'node-not-reached', 1, [true, false, true]],
+    ['runs again if that has ended a connection over SSH', 'ssh-command-failed', 1, [true, false, true]],
+    ['runs only twice if the agent is missed again', 'node-not-reached', Infinity, [true, false, false]],
+    ['runs only once if it fails for another reason', 'not-started', 1, [true, false]],
+  ])('%s', async (_, reason, times, successes) => {
+    let count = 0;
+    const run: Repairer['run'] = (repair) =>
+      repair.kind === 'start' && repair.node === 'cp3' && ++count <= times
+        ? Promise.reject(failureFor(reason))
+        : Promise.resolve(exitCode.done);
+    const { attemptedRemedies } = await applyRemedies({
+      ...fixing({ run }),
+      inspectAndDiagnose: () => Promise.resolve({ inspection, findings }),
+    });
+    expect(attemptedRemedies.map(({ failure }) => failure === undefined)).toEqual(successes);
+  });
+});
+
 describe('a refusal of the best copy', () => {
   const inspection = inspectionOf([0, 1, 2].map((at) => node(at, 'damaged', copy(at, { 2: 25 }))));
   const recover = { kind: 'recover', because, loses: 'the last writes', keepsRevision: 20 } as const;
