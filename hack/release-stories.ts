@@ -49,7 +49,8 @@ const spoilingThreeNodes = onLab('3', [
   ['recover-faults', 'a partitioned quorum'],
   'before-install', // doctor needs only a kubeconfig.
   ['reinstalled-node', 'one command'], // One command brings reinstalled kubeadm nodes back.
-  ['from-nothing', 'all three are repaired over SSH'], // doctor --fix --ssh works with nothing on the nodes.
+  // doctor --fix works with nothing installed, on a node and over SSH.
+  ['from-nothing', 'reads without leaving a trace', 'all three are repaired over SSH'],
   'rescue', // One survivor of three is rescued with nothing installed.
   ['chart', 'with Helm', 'helm template'], // Helm deploys the agents and their backups.
   'upgrade', // The last release's agents are upgraded, and backups go on.

@@ -7,7 +7,7 @@ usage='usage: hack/test.sh [--integration | --lab | --timed]
        hack/test.sh --release | --all [--shard N/M | FILE...] [--pending]
   (nothing)      types, format, the quick unit tests, and one story on real etcds; needs no root
   --integration  adds lint, the slow unit tests, the quick integration tests and the compatibility check; needs root on Debian 12
-  --lab          adds those and the most important stories on a real Kubernetes cluster
+  --lab          adds those and a restore on a real Kubernetes cluster
   --timed        a benchmark for an idle machine: runs the files that have time limits one by one, and enforces the limits
   --release      every file but the quick unit tests, and only some cases of the long files of the lab; takes hours,
                  records each result in test/release-run.txt, and plays only what has not passed on this code
@@ -94,7 +94,7 @@ all_unit_tests() { tests 'unit tests' --selectProjects unit story; }
 compatibility() { step 'compatible with the released versions' test/released/check --quick; }
 
 # On a new machine this takes minutes, mostly on one core.
-prepare_labs() { for count in 3 1; do step "lab of $count is prepared" hack/lab prepare $count; done; }
+prepare_lab() { step 'lab is prepared' hack/lab prepare 3; }
 
 second_tier() {
   together all_checks all_unit_tests
@@ -126,8 +126,8 @@ run_tier() {
       ;;
     --lab)
       second_tier
-      together prepare_labs compatibility
-      on_lab test/e2e/closed-network.test.ts test/e2e/restore.test.ts test/e2e/from-nothing.test.ts
+      together prepare_lab compatibility
+      on_lab test/e2e/closed-network.test.ts test/e2e/restore.test.ts
       ;;
     --timed)
       KUBECTL_ETCD_TEST_ALL=yes KUBECTL_ETCD_TEST_TIMED=yes

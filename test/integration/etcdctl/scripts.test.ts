@@ -8,7 +8,7 @@ import { join } from 'node:path';
 import { afterAll, beforeAll, expect, jest, test } from '@jest/globals';
 import { directoryOfDebianEtcd } from '../../lab/etcd-packages.ts';
 import { pluginProgram } from '../../support/local/local-cluster.ts';
-import { everything } from '../../support/local/tier.ts';
+import { everything, testRows } from '../../support/local/tier.ts';
 import { createTwoNetworks, type TwoNetworks } from '../../support/local/two-networks.ts';
 import { exportTls, scripts, type Script } from './scripts.ts';
 import { initialClusterOf, makeOpenFolder, makeOpenPki, outputOf, runLine, startMembers } from './stage.ts';
@@ -117,7 +117,14 @@ async function compare(script: Script, shows: RegExp, variables: Readonly<Record
   return theirs.record;
 }
 
-test.each(scripts)('$title', async (script) => {
+/** CI runs the scripts that back up and restore, which is what most people use etcdctl for. */
+function rowsOf(all: readonly Script[]): Record<'usual' | 'others', [title: string, script: Script][]> {
+  const rows = all.map((script): [string, Script] => [script.title, script]);
+  const isUsual = ([title]: [string, Script]) => /backup|restore/.test(title);
+  return { usual: rows.filter(isUsual), others: rows.filter((row) => !isUsual(row)) };
+}
+
+testRows(rowsOf(scripts))('%s', async (_, script) => {
   for (const STAMP of stamps) {
     // The health check returns once every member has applied the write.
     await real(`etcdctl put cycle ${STAMP} && etcdctl endpoint health --cluster`, script);
@@ -138,7 +145,9 @@ test('runs the handler of a watch whose range comes from variables', async () =>
   await compare(script, script.shows, {});
 });
 
-test.each(scripts.filter(({ showsInOutage }) => showsInOutage))('with a member down: $title', async (script) => {
+const outageScripts = scripts.filter(({ showsInOutage }) => showsInOutage);
+
+testRows(rowsOf(outageScripts))('with a member down: %s', async (_, script) => {
   etcds[0]?.kill('SIGKILL');
   await real('until etcdctl --endpoints=10.0.0.2:2379,10.0.0.3:2379 endpoint health; do sleep 0.2; done', script);
   // Without a limit, etcdctl's `snapshot save` waits forever.
