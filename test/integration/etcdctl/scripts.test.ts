@@ -117,7 +117,7 @@ async function compare(script: Script, shows: RegExp, variables: Readonly<Record
   return theirs.record;
 }
 
-/** CI runs the scripts that back up and restore, which is what most people use etcdctl for. */
+/** CI runs only the scripts with "backup" or "restore" in the title. The release run has them all. */
 function rowsOf(all: readonly Script[]): Record<'usual' | 'others', [title: string, script: Script][]> {
   const rows = all.map((script): [string, Script] => [script.title, script]);
   const isUsual = ([title]: [string, Script]) => /backup|restore/.test(title);
