@@ -1,5 +1,5 @@
 /** A rolling upgrade from a release with another protocol number, which begins with etcd down and an operation open. */
-import { expect, test } from '@jest/globals';
+import { expect, jest, test } from '@jest/globals';
 import { cpSync, globSync, readFileSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { protocolNumber } from '../../core/base/protocol/protocol-number.ts';
@@ -8,6 +8,9 @@ import { killInPhase } from '../support/local/kill-in-phase.ts';
 import { agentProgram, type LocalCluster } from '../support/local/local-cluster.ts';
 import { runPlugin } from '../support/local/run-plugin.ts';
 import { useLocalCluster } from '../support/local/use-cluster.ts';
+
+/** Each case starts the plugin many times, and one restores. */
+jest.setTimeout(120_000);
 
 const agreed = ['--yes', '--cluster-name', 'local'];
 let cluster: LocalCluster;

@@ -190,7 +190,8 @@ describe('an operation that stopped half-way', () => {
     await agents.startOne('n3');
     expect(await runResume(parts(mostly.id))).toBe(0);
     expect(await agents.journal('n3', mostly)).toBe('closed done');
-  });
+    // Waiting for the unreachable node takes about 20 s.
+  }, 60_000);
 
   test('rolls back without an unreachable node whose steps never began', async () => {
     const mostly = planWith('r-5555', 'a: n1 n2', 'b!: n1', 'c!!: n3');
