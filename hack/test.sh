@@ -53,6 +53,8 @@ left_out() { echo "NOT TESTED: $1" | tee -a $reports/left-out; }
 together() { "$1" >&2 | "$2"; }
 
 quick='--testPathIgnorePatterns=[.]slow[.]'
+# These files sweep over many commands or set-ups. CI has no time for them, so only the release run plays them.
+no_sweeps='--testPathIgnorePatterns=/(every-command|endpoints|collisions|setups|life.conda|generated-disasters).test.ts$'
 
 format_and_types() {
   step format oxfmt --check
@@ -93,16 +95,13 @@ all_unit_tests() { tests 'unit tests' --selectProjects unit story; }
 
 compatibility() { step 'compatible with the released versions' test/released/check --quick; }
 
-# On a new machine this takes minutes, mostly on one core.
-prepare_lab() { step 'lab is prepared' hack/lab prepare 3; }
-
 second_tier() {
   together all_checks all_unit_tests
   if command -v micromamba > /dev/null; then
-    tests 'integration tests' "$quick" --selectProjects integration conda
+    tests 'integration tests' "$quick" "$no_sweeps" --selectProjects integration conda
   else
     left_out 'the files *.conda.test.ts, which need micromamba; the lab has Kubernetes 1.20'
-    tests 'integration tests' "$quick" --selectProjects integration
+    tests 'integration tests' "$quick" "$no_sweeps" --selectProjects integration
   fi
 }
 
@@ -112,6 +111,12 @@ on_lab() {
     for file; do tests "$(basename "$file")" --selectProjects e2e --runTestsByPath "$file"; done
   fi
   step 'lab is down' hack/lab down
+}
+
+# On a new machine the preparation takes minutes, mostly on one core.
+restore_on_lab() {
+  step 'lab is prepared' hack/lab prepare 3
+  on_lab test/e2e/closed-network.test.ts test/e2e/restore.test.ts
 }
 
 run_tier() {
@@ -126,8 +131,7 @@ run_tier() {
       ;;
     --lab)
       second_tier
-      together prepare_lab compatibility
-      on_lab test/e2e/closed-network.test.ts test/e2e/restore.test.ts
+      together restore_on_lab compatibility
       ;;
     --timed)
       KUBECTL_ETCD_TEST_ALL=yes KUBECTL_ETCD_TEST_TIMED=yes
