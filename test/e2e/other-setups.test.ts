@@ -138,9 +138,16 @@ describe('three nodes with non-standard setups', () => {
   );
 
   test(
-    'rejoins cp3',
+    'rejoins cp3 once the user gives up the writes to its own cluster',
     async () => {
-      done(await past('member', 'rejoin', 'cp3', ...consent));
+      const onlyThere = async () => (await stage.lab.etcdctl('cp3', ['get', '/only-cp3', '--print-value-only'])).stdout;
+      done(await stage.lab.etcdctl('cp3', ['put', '/only-cp3', 'x']));
+      const refused = expectCode(await past('member', 'rejoin', 'cp3', ...consent), 5);
+      expect(refused.stderr).toMatch(/the writes that only cp3 has[^]*add --allow-data-loss/);
+      expect(await onlyThere()).toBe('x\n');
+
+      done(await past('member', 'rejoin', 'cp3', ...consent, '--allow-data-loss'));
+      expect(await onlyThere()).toBe('');
       const kept = await stage.lab.etcdctl('cp3', ['get', '/registry/configmaps/', '--prefix', '--keys-only']);
       expect(kept.stdout).toContain('/restore-before/kept');
       await restoring.expectServed();
