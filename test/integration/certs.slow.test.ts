@@ -79,6 +79,17 @@ test('a dry run shows the plan and touches nothing', async () => {
   expect(serials()).toEqual(before);
 });
 
+/** Errors that a writer may see even though the cluster has quorum. */
+const transientErrors = [
+  // etcdctl read its key pair while it was being replaced.
+  'no such file',
+  'private key does not match',
+  // The leader stopped before replicating the write.
+  'request timed out',
+  // The member was shutting down, and its HTTP server outlived its gRPC server.
+  'missing HTTP content-type',
+];
+
 test('renews one node at a time without losing quorum or writes', async () => {
   const before = serials();
   const olds = statSync(file('n1', 'server.key'));
@@ -89,9 +100,7 @@ test('renews one node at a time without losing quorum or writes', async () => {
       try {
         etcdctl('put', `/k/${written}`, 'v');
       } catch (error) {
-        // Retry if etcdctl read its key pair while it was being replaced, or if the leader stopped before replicating
-        // the write.
-        if (/no such file|private key does not match|request timed out/.test(String(error))) continue;
+        if (transientErrors.some((text) => String(error).includes(text))) continue;
         throw error;
       }
       written += 1;
